@@ -190,7 +190,7 @@ def test_a_frame_cannot_be_changed_repeated_or_dropped():
     for attack in [
         (frames[0], frames[0]),
         (frames[1],),
-        (frames[0][:-1] + b"x",),
+        (frames[0][:-1] + bytes([frames[0][-1] ^ 1]),),
         (frames[0], frames[2]),
     ]:
         with pytest.raises(HandshakeError):
