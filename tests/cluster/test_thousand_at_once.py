@@ -1,5 +1,6 @@
 """A thousand jobs are due at one instant, and something dies in the middle of it."""
 
+import re
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -105,13 +106,13 @@ def rows_of(node: FleetNode, instant: str) -> list[dict]:
 def test_each_of_a_thousand_has_one_true_row(fleet, whom, kill):
     witness = fleet.directory / "witness"
     instant = make_all_due_at_once(fleet)
+    whole_line = re.compile(rf"^(job-\d+) {re.escape(instant)}$", re.MULTILINE)
 
     def started() -> list[str]:
-        lines = witness.read_text().splitlines()
-        return [job for job, nominal in map(str.split, lines) if nominal == instant]
+        return whole_line.findall(witness.read_text())
 
     victim = fleet.leader() if whom == "leader" else fleet.followers()[0]
-    wait_for(lambda: len(started()) > COUNT / 10, 60, "the first starts")
+    wait_for(lambda: len(started()) > COUNT / 100, 60, "the first starts")
     before = len(started())
     kill(victim)
     if not victim.is_alive:

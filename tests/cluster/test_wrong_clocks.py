@@ -118,9 +118,12 @@ def test_a_machine_that_slept_catches_up_at_once(tmp_path):
         node.stop()
         node.start(environment={**os.environ, **machine.environment})
         fleet.wait_ready()
+        schedule = (
+            f"{(datetime.now(UTC).minute + 30) % 60} * * * *"  # so none is due during the test
+        )
         for policy in ("skip", "run_once"):
             misfire = {"policy": policy, "window_seconds": 86400}
-            job = {"name": policy, "schedule": "0 * * * *", "script": "true", "misfire": misfire}
+            job = {"name": policy, "schedule": schedule, "script": "true", "misfire": misfire}
             node.post("/api/v1/jobs", job)
         machine.sleep(3 * 3600)
         wait_for(

@@ -35,7 +35,8 @@ class Debian:
     def do(self, script, *, alone=True):
         """Run a shell script there; with a network, processes and mounts of its own unless it is to fetch."""
         inside = (
-            'mount -t proc proc "$0/proc"; mount --bind /dev "$0/dev"; exec chroot "$0" sh -ec "$1"'
+            'mount -t proc proc "$0/proc"; mount --bind /dev "$0/dev"; '
+            'unset PYTHONPYCACHEPREFIX; exec chroot "$0" sh -ec "$1"'
         )
         kinds = ["--mount", "--pid", "--fork", *(["--net"] if alone else [])]
         network = "ip link set lo up; " if alone else ""

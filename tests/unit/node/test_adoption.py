@@ -133,7 +133,10 @@ async def test_a_kill_works_when_the_program_that_started_the_script_was_removed
     (key,) = daemon_killed_with("sleep 60 & wait", program=program)
     shim = rundir.read_json(directory(bench, key), "meta")["pid"]
     assert str(program) in Path(f"/proc/{shim}/cmdline").read_text()
-    shutil.rmtree(program)
+    shutil.rmtree(
+        program, ignore_errors=True
+    )  # a process that starts there may still write bytecode
+    assert not (program / "croncord" / "__init__.py").exists()
     await restart(bench)
     await bench.runner.kill(key, grace_seconds=5)
     end = await bench.runner.wait(key)

@@ -130,6 +130,9 @@ async def test_a_group_that_a_left_child_lives_in_is_removed_later(grouped_bench
     while grouped_bench.processes_of(key):
         await asyncio.sleep(0.01)
     key, _ = await grouped_bench.run("true")
+    groups = [Cgroup({"members": group}) for group in groups_left(grouped_bench.groups)]
+    while any(group.pids() for group in groups):  # its shim has told the end, and is leaving
+        await asyncio.sleep(0.01)
     await grouped_bench.runner.forget(key)
     assert groups_left(grouped_bench.groups) == []
 
