@@ -81,10 +81,9 @@ def _is_there(path: Path) -> bool:
 
 def _trust(path: Path, *, alone: bool) -> ssl.SSLContext:
     try:
-        if alone:
-            return ssl.create_default_context(cafile=path)
-        context = ssl.create_default_context()
-        context.load_verify_locations(path)
+        context = ssl.create_default_context(cafile=path if alone else None)
+        if not alone:
+            context.load_verify_locations(path)
     except ssl.SSLError:
         raise ConfigError(
             f"ca: {path} holds no certificate", hint="It begins with BEGIN CERTIFICATE."
@@ -93,6 +92,8 @@ def _trust(path: Path, *, alone: bool) -> ssl.SSLContext:
         raise ConfigError(
             f"ca: cannot read {path}: {os_error_text(e)}", hint="See --ca and CRONCORD_CA_FILE."
         ) from e
+    # From Python 3.13 on this would refuse authorities that `openssl req -x509` made. Nodes take them.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 
 

@@ -30,6 +30,9 @@ from typing import Final, NamedTuple
 
 from croncord.node.cgroup import Cgroup
 
+_HAS_PIDFD: Final = hasattr(os, "pidfd_open")
+"""A Python that was built for older systems lacks it: a pid could get another process just before its signal."""
+
 KILL_SECONDS: Final = 5.0
 """How long KILL is repeated before what is left is reported as surviving."""
 
@@ -240,13 +243,18 @@ def send(process: Process, signum: int) -> None:
     """Send a signal to exactly this process; nothing happens when it is gone."""
     # Gone meanwhile, not ours to end, or no descriptor is free: what stays is reported as a survivor.
     with contextlib.suppress(OSError):
-        handle = os.pidfd_open(process.pid)
+        handle = os.pidfd_open(process.pid) if _HAS_PIDFD else None
         try:
             now = look(process.pid)
-            if (now.started if now else 0) == process.started:  # a hidden one has no start tick
+            if (now.started if now else 0) != process.started:  # a hidden one has no start tick
+                return
+            if handle is None:
+                os.kill(process.pid, signum)
+            else:
                 signal.pidfd_send_signal(handle, signum)
         finally:
-            os.close(handle)
+            if handle is not None:
+                os.close(handle)
 
 
 def _stop_group(process: Process) -> None:

@@ -66,7 +66,10 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
     err_read, err_write = os.pipe()
     start = spawn if is_plain(order) else _fork
     try:
-        started = start(order, group, out_write, err_write)
+        try:
+            started = start(order, group, out_write, err_write)
+        except NotImplementedError:  # a Python that was built for systems of before 2017
+            started = _fork(order, group, out_write, err_write)
     except Stumble as stumble:
         os.close(out_read)
         os.close(err_read)

@@ -3,13 +3,33 @@
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from croncord.tls.authority import issue, new_authority
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+
+from croncord.tls.authority import Authority, issue, new_authority
 from croncord.tls.certificate import Identity, TlsFiles
 from croncord.tls.node_certificate import NodeTls
 
 NOW = datetime.now(UTC)
 AUTHORITY = new_authority(NOW)
 STRANGER = new_authority(NOW)
+
+
+def plain_authority() -> Authority:
+    """Return one such as `openssl req -x509` makes: it does not say what its key is for."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "Own CA")])
+    identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(NOW - timedelta(hours=1))
+        .not_valid_after(NOW + timedelta(days=300))
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(identifier, critical=False)
+        .sign(key, SHA256())
+    )
+    return Authority(certificate, key)
 
 
 def write_files(

@@ -11,8 +11,6 @@ from packaging.version import Version
 
 import croncord
 
-pytest.importorskip("setuptools")
-
 ROOT = Path(__file__).parents[2]
 RELEASED = Version("0.1.0")
 

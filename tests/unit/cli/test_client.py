@@ -7,13 +7,13 @@ import ssl
 
 import pytest
 from aiohttp import web
-from certificates import AUTHORITY, STRANGER, node_tls
+from certificates import AUTHORITY, STRANGER, node_tls, plain_authority
 from peer_server import free_port
 from yarl import URL
 
 from croncord import errors
 from croncord.cli.client import Client
-from croncord.cli.connection import Connection
+from croncord.cli.connection import Connection, find_connection
 from croncord.cli.wire import path_of, target
 from croncord.web.listen import listen
 
@@ -236,7 +236,12 @@ def trusting(authority):
 
 
 @pytest.fixture
-async def https(tmp_path):
+def authority():
+    return AUTHORITY
+
+
+@pytest.fixture
+async def https(tmp_path, authority):
     """Serve a fine answer with a certificate; returns the port."""
 
     async def fine(_request):
@@ -244,9 +249,9 @@ async def https(tmp_path):
 
     app = web.Application()
     app.add_routes([web.get("/api/v1/cluster", fine)])
-    port = free_port()
+    port, tls = free_port(), node_tls(tmp_path, authority=authority)
     async with contextlib.AsyncExitStack() as stack:
-        stack.push_async_callback(await listen(app, "127.0.0.1", port, node_tls(tmp_path)))
+        stack.push_async_callback(await listen(app, "127.0.0.1", port, tls))
         yield port
 
 
@@ -258,6 +263,15 @@ async def ask(url, tls=None):
 
 async def test_a_node_whose_authority_is_trusted_answers(https):
     assert await ask(f"https://127.0.0.1:{https}", trusting(AUTHORITY)) == OK[1]
+
+
+@pytest.mark.parametrize("authority", [plain_authority()])
+async def test_an_authority_that_the_nodes_take_will_do(https, tmp_path):
+    url = f"https://127.0.0.1:{https}"
+    given = find_connection(url, TOKEN, {}, str(tmp_path / "ca.pem"))
+    left_by_the_node = find_connection(url, TOKEN, {"CRONCORD_DATA_DIR": str(tmp_path)})
+    for connection in (given, left_by_the_node):
+        assert await ask(url, connection.tls) == OK[1]
 
 
 @pytest.mark.parametrize("tls", [None, trusting(STRANGER)])

@@ -70,7 +70,9 @@ def test_every_listed_zone_loads_and_no_other_is_known():
     # All that Python would offer, but for what depends on the machine.
     extra = zoneinfo.available_timezones() - set(names)
     assert all(
-        z in {"localtime", "posixrules", "Factory"} or z.startswith(("right/", "posix/"))
+        z in {"posixrules", "Factory"}
+        or z.startswith(("right/", "posix/"))
+        or z.endswith("localtime")
         for z in extra
     )
 

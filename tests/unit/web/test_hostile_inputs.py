@@ -2,6 +2,7 @@
 
 import asyncio
 import gzip
+import sys
 
 import pytest
 
@@ -23,7 +24,11 @@ BODIES = [
     (b'{"name": "a", "script": "x", "schedule": "\xe2\x80\xae* * * * *"}', {422}),
     (b'{"name": "a", "script": "x", "timezone": "../../../../etc/passwd"}', {422}),
     (b'{"name": "a", "script": "x", "timezone": "Europe/../../etc/passwd"}', {422}),
-    (b'{"a":' * 5000 + b"1" + b"}" * 5000, {400}),
+    (
+        b'{"a":' * 5000 + b"1" + b"}" * 5000,
+        {400 if sys.version_info < (3, 12) else 422},
+    ),  # newer ones read deeper
+    (b'{"a":' * 100_000 + b"1" + b"}" * 100_000, {400}),
     (b"[" * 1_000_000, {400}),
     (b"\x00\x01\x02", {400}),
     (b"\xef\xbb\xbf{}", {400}),

@@ -1,0 +1,32 @@
+"""A Python that was built for old systems can't give a spawned process a session of its own."""
+
+import asyncio
+import os
+
+import pytest
+
+from croncord.node import order
+from croncord.node.launch import launch
+
+
+@pytest.fixture
+def own_umask():
+    """Keep this process's: a shim goes on with one of its own."""
+    umask = os.umask(0o077)
+    os.umask(umask)
+    yield
+    os.umask(umask)
+
+
+async def test_its_scripts_are_started_by_a_fork(bench, tmp_path, monkeypatch, own_umask):
+    def refuse(*_arguments, **_options):
+        raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+
+    written = order.write_order(tmp_path, bench.request("echo hi; exit 3"), 0)
+    monkeypatch.setattr(os, "posix_spawn", refuse)
+    started = launch(written.order)
+    _, status = await asyncio.to_thread(os.waitpid, started.pid, 0)
+    assert os.waitstatus_to_exitcode(status) == 3
+    assert os.read(started.stdout, 100) == b"hi\n"
+    os.close(started.stdout)
+    os.close(started.stderr)
