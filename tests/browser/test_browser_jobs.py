@@ -32,7 +32,9 @@ async def kill(page):
     await page.get_by_role("dialog").get_by_role("button", name="Kill").click()
 
 
-async def delete(page):
+async def delete(watched):
+    page = watched.page
+    watched.expect_status(404)  # the page may look once more while it is left
     await button(page, "Delete").click()
     await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
 
@@ -100,6 +102,7 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     await expect(button(page, "Kill")).to_have_count(0)
     await tab_to(page, page.get_by_role("link", name="counting"))
     await keys.press("Enter")
+    node_window.expect_status(404)  # the page may look once more while it is left
     await tab_to(page, button(page, "Delete"))
     await keys.press("Enter")
     await tab_to(page, page.get_by_role("dialog").get_by_role("button", name="Delete"))
@@ -126,7 +129,7 @@ async def test_create_watch_kill_and_delete_without_scripts(node_window):
     await button(page, "Pause").click()
     await expect(page.get_by_text("plain is paused")).to_be_visible()
     await button(page, "Resume").click()
-    await delete(page)
+    await delete(node_window)
     await expect(page.get_by_text("plain is deleted.")).to_be_visible()
 
 
@@ -152,7 +155,7 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
     await expect(log).to_contain_text("from a file True")
     await expect(log).to_contain_text("\ufffd\ufffd raw")
     await page.get_by_role("link", name="uploaded").click()
-    await delete(page)
+    await delete(node_window)
 
 
 @pytest.mark.parametrize("node_window", [NO_SCRIPTS], indirect=True)
@@ -189,3 +192,15 @@ async def test_output_goes_on_while_its_node_restarts(node_window, node):
     await kill(page)
     await expect(page.locator(".head .badge")).to_have_text("Killed", timeout=20_000)
     node_window.forgive("ERR_CONNECTION_REFUSED", "ERR_INCOMPLETE_CHUNKED_ENCODING")
+
+
+async def test_a_page_says_that_its_job_was_deleted_by_a_colleague(node, node_window):
+    page = node_window.page
+    await create(node_window, "short-lived", "echo here\n")
+    node_window.expect_status(404)
+    node.call("DELETE", "/api/v1/jobs/short-lived")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Not found")
+    await expect(page.locator("main")).to_contain_text("echo here")
+    await expect(button(page, "Run now")).to_have_count(0)
+    await page.get_by_role("link", name="Jobs", exact=True).last.click()
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Jobs")

@@ -26,7 +26,12 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
             return await frame.page(request, "go_on.html", {"next": sign_in, "title": "One moment"})
         return see_other(sign_in)
     again = await _again(request) if problem.status in {503, 504} else None
-    context = {"problem": problem, "again": again, "is_form": request.method == "POST"}
+    context = {
+        "problem": problem,
+        "again": again,
+        "is_form": request.method == "POST",
+        "is_refresh": "X-Croncord-Live" in request.headers,
+    }
     return await frame.page(request, "problem.html", context, status=problem.status)
 
 
