@@ -37,21 +37,14 @@ def waits_for(
         return _told(run, f"waits for {approver(run)} to approve it", rule="approver")
     if run.node is not None:
         text = f"waits for {run.node} to start it at {when(run.due_at)}"
-        return _told(run, text, node=run.node)
+        return _held_up(state, run) or _told(run, text, node=run.node)
     if run.is_later:
         return _told(run, f"waits until {when(run.due_at)}{_then(state, run)}")
     if run.due_at > now:
         rule = "misfire.per_minute" if run.trigger is Trigger.CATCH_UP else "jitter_seconds"
         rule = "retries" if run.attempts else rule
         return _told(run, f"waits until {when(run.due_at)}", rule=rule)
-    pinned = state.job_version(run.job_id, run.job_version)
-    found = None
-    if pinned is not None:
-        found = (
-            _turn(state, run, pinned)
-            or _lock(state, run)
-            or _node(state, run, pinned, leader, node_reports)
-        )
+    found = _held_up(state, run) or _node(state, run, leader, node_reports)
     return found or _told(run, "waits for the leader to give it to a node")
 
 
@@ -65,6 +58,12 @@ def _then(state: ClusterState, run: Run) -> str:
     if job is not None and (closed := closed_by(state.calendars_of(job), run.due_at)):
         return f", also though the calendar {closed} closes that time"
     return ""
+
+
+def _held_up(state: ClusterState, run: Run) -> Step | None:
+    """Tell which other run it waits for; a run that has its node waits for one that was taken for lost."""
+    job = state.job_version(run.job_id, run.job_version)
+    return None if job is None else _turn(state, run, job) or _lock(state, run)
 
 
 def _lock(state: ClusterState, run: Run) -> Step | None:
@@ -123,10 +122,10 @@ def _pressed(node_reports: Sequence[NodeReport]) -> dict[str, str]:
 
 
 def _node(
-    state: ClusterState, run: Run, job: Job, leader: str, node_reports: Sequence[NodeReport]
+    state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]
 ) -> Step | None:
-    reason = no_node(state, run, job, leader, node_reports)
-    if reason is None:
+    job = state.job_version(run.job_id, run.job_version)
+    if job is None or (reason := no_node(state, run, job, leader, node_reports)) is None:
         return None
     pressed = {
         name: short

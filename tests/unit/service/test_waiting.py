@@ -11,7 +11,14 @@ from croncord.calendars import read_calendar
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Limits, Retries, Target
 from croncord.service.pending_reason import waits_for
-from croncord.state.commands import Backfill, DrainNode, PutCalendar, PutNode
+from croncord.state.commands import (
+    Backfill,
+    Claim,
+    DrainNode,
+    PutCalendar,
+    PutNode,
+    ReconnectRuns,
+)
 from croncord.vitals import NodeReport
 
 
@@ -150,6 +157,23 @@ def test_what_has_a_node_waits_for_that_node():
     cluster.decide()
     named = cluster.state.open_runs[run.id].node
     assert f"waits for {named} to start it at" in told(cluster, run)[0]
+
+
+def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
+    cluster = Inquiry()
+    lost = cluster.trigger(cluster.add_job("other", "@manual", locks=("db",)))
+    cluster.decide()
+    (lost,) = cluster.claim_all()
+    cluster.silent = {lost.node: 100}
+    cluster.decide()
+    run = cluster.trigger(cluster.add_job(schedule="@manual", locks=("db",)))
+    cluster.decide()
+    assert cluster.state.open_runs[run.id].node is not None
+    cluster.silent = {}
+    cluster.decide()
+    claims = (Claim(run_id=lost.id, attempt=1),)
+    cluster.do(ReconnectRuns(at=cluster.now, node=lost.node, claims=claims))
+    assert f"waits: the lock db is held by run {lost.id}." in told(cluster, run)[0]
 
 
 async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
