@@ -118,6 +118,9 @@ _EXITS = MappingProxyType(
 )
 
 
+_TOLD_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
+"""As `croncord.domain.run_history.when` writes it."""
+
 _kept = lru_cache(maxsize=4096)
 """For times: a page that is looked at asks for the same ones every few seconds."""
 
@@ -178,6 +181,11 @@ def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
     utc = at.astimezone(UTC)
     day = "" if utc.date() == at.astimezone(zone_info(zone)).date() else f"{utc.day} {utc:%b} "
     return f"{stamp(at, zone, seconds=True)} · {day}{utc:%H:%M} UTC"
+
+
+def on_clock(sentence: str, zone: str) -> str:
+    """Write the times in one of our own sentences, which are in UTC, on a zone's clock."""
+    return _TOLD_TIME.sub(lambda found: full_stamp(f"{found[1]}Z", zone), sentence)
 
 
 def clock_time(when: str | datetime | None, zone: str = "UTC") -> str:

@@ -40,6 +40,10 @@ def test_times_carry_the_letters_of_their_zone():
     assert fmt.stamp("2026-11-25T01:30:00.000Z") == "Wed 25 Nov 01:30 UTC"
     assert fmt.stamp("2026-11-25T01:30:00.000Z", "Asia/Kathmandu").endswith("UTC+0545")
     assert fmt.full_stamp("2026-11-25T01:30:00.000Z") == "25 Nov 2026 01:30:00 UTC"
+    sentence = "It waits until 2026-11-25 01:30:00.250 UTC; the tick before it was 2026-07-01 00:30:00 UTC."
+    assert fmt.on_clock(sentence, "Europe/Berlin") == (
+        "It waits until 25 Nov 2026 02:30:00 CET; the tick before it was 1 Jul 2026 02:30:00 CEST."
+    )
     assert fmt.stamp(None) == fmt.full_stamp("") == fmt.clock_time(None) == "–"
 
 

@@ -94,7 +94,9 @@ async def test_a_job_is_run_once_later(visitor):
     check_html(page)
     assert (answer.status, "is over; leave it out to run now" in page) == (422, True)
     answer = await visitor.post(form, at="2198-01-31T22:00")
-    for path in (answer.headers["Location"], "/jobs/restore", "/runs", "/"):
+    started = answer.headers["Location"]
+    assert "waits until 31 Jan 2198 22:00:00 CET" in await visitor.text(started)
+    for path in (started, "/jobs/restore", "/runs", "/"):
         page = await visitor.text(path)
         check_html(page)
         assert "2198-01-31T21:00:00.000Z" in page

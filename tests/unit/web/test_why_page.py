@@ -34,7 +34,7 @@ async def test_without_a_time_it_tells_what_holds_it_now(visitor):
     page = await visitor.text("/jobs/backup/why")
     check_html(page)
     assert "What about backup?" in page
-    assert "The next tick is" in page
+    assert re.search(r"The next tick is [^;]+ 03:00:00 CES?T", page)
 
 
 async def test_what_is_no_time_is_said_next_to_the_field(visitor):
