@@ -13,9 +13,9 @@ from croncord.daemon.joining import Joiner
 from croncord.domain.level import LEVEL
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError
+from croncord.join_messages import JoinAnswer, JoinRequest
 from croncord.node.peers import HttpPeers, RefusedCall
 from croncord.node_identity import NodeIdentity
-from croncord.ports import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls

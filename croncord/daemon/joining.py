@@ -12,7 +12,7 @@ from croncord.addresses import HTTP_PORT
 from croncord.clock import Clock
 from croncord.domain.run import milliseconds
 from croncord.errors import ConfigError, CronCordError
-from croncord.ports import JoinAnswer, JoinRequest
+from croncord.join_messages import JoinAnswer, JoinRequest
 from croncord.raft.invitation import JoinCall
 from croncord.reasons import os_error_text
 

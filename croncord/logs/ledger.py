@@ -24,6 +24,7 @@ import msgspec
 
 from croncord.domain.lifecycle import RunState
 from croncord.domain.run import Run
+from croncord.domain.run_summary import RunSummary
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
 from croncord.logs.ledger_rows import (
@@ -42,6 +43,7 @@ from croncord.logs.ledger_rows import (
     unpack_run,
     wanted_prefixes,
 )
+from croncord.logs.newest_rows import NewestRows
 from croncord.logs.store import Reading, Store, Writing
 from croncord.ports import RunFilter
 
@@ -73,6 +75,7 @@ class RunLedger(DayStore[Run | None]):
         """Those of them that stand for ticks which never started."""
         self.added_bytes: Counter[str] = Counter()
         """Bytes of output of these rows."""
+        self._newest = NewestRows(lambda job_id, n: self.page(RunFilter(job_id=job_id), limit=n))
 
     @classmethod
     def _open(cls, path: Path) -> Store:
@@ -86,12 +89,14 @@ class RunLedger(DayStore[Run | None]):
             self.added[run.job_id] += 1
             self.added_idle[run.job_id] += run.never_started
             self.added_bytes[run.job_id] += stored_bytes(run)
+            self._newest.put(run)
         self._write({run.id.encode(): run for run in rows})
         self._let_go()
 
     async def delete(self, run_ids: Sequence[str]) -> None:
         """Forget rows; returns when that is on disk, which works on a full disk too."""
         self._write({run_id.encode(): None for run_id in run_ids})
+        self._newest.delete(run_ids)
         await self._writer.flush_relief()
 
     def get(self, run_id: str) -> Run | None:
@@ -142,6 +147,10 @@ class RunLedger(DayStore[Run | None]):
                     stored += 1
         found.sort(key=lambda run: run.id, reverse=True)
         return found[:limit]
+
+    def newest(self, job_id: str, limit: int) -> list[RunSummary]:
+        """Return the first page of a job's rows in short; cheap when it is asked for again."""
+        return self._newest.of(job_id, limit)
 
     @staticmethod
     def _day_of(key: bytes) -> str:

@@ -29,7 +29,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from croncord.errors import ConfigError, Malformed, Unauthenticated
-from croncord.ports import JoinAnswer, JoinRequest, NewInvitation, OpenedRequest
+from croncord.join_messages import JoinAnswer, JoinRequest, NewInvitation, OpenedRequest
 
 TOKEN_PREFIX: Final = "join_"  # noqa: S105 - what every token begins with
 TOKEN_BYTES: Final = 32
@@ -66,7 +66,7 @@ _decode_answer = msgspec.msgpack.Decoder(JoinAnswer).decode
 
 
 class Invitations:
-    """The cluster's side (`croncord.ports.Invitations`)."""
+    """The cluster's side (`croncord.join_messages.Invitations`)."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret

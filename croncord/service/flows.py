@@ -10,6 +10,7 @@ from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
 from croncord.domain.run import run_id as id_of_run
+from croncord.domain.run_summary import RunSummary
 from croncord.domain.validation import environment_errors
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.ports import Ledger, RunFilter, Vault
@@ -327,7 +328,7 @@ def _to_come(job: Job, ends: Mapping[str, _End]) -> tuple[str, str]:
     return NOT_STARTED, _unmet(job, ends) or f"{join_names(wishes)} did not run"
 
 
-def _usual_ms(rows: Iterable[Json]) -> int | None:
+def _usual_ms(rows: Iterable[RunSummary]) -> int | None:
     """Return the median of those that succeeded."""
     took = [row["duration_ms"] for row in rows if row["state"] == "succeeded"]
     known = [each for each in took if each is not None]

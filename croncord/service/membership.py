@@ -27,7 +27,7 @@ from croncord.errors import (
     NotReady,
     Unauthenticated,
 )
-from croncord.ports import Invitations, JoinAnswer, JoinRequest, OpenedRequest
+from croncord.join_messages import Invitations, JoinAnswer, JoinRequest, OpenedRequest
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json

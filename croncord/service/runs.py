@@ -14,6 +14,7 @@ from croncord.domain.credentials import Scope
 from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run, run_id
+from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs, Vault
 from croncord.run_files import StoredFiles
@@ -31,7 +32,7 @@ from croncord.service.pending_reason import waits_for
 from croncord.service.run_values import run_values
 from croncord.service.series import Series, Which, series_json, shorten
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows, run_json, short_run_json
+from croncord.service.views import Json, run_json
 from croncord.state.commands import FinishRuns, RequestKill, RunResult, TriggerRun
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import members_of
@@ -199,20 +200,22 @@ class RunService:
         ended = next((each for each in run.attempts if each.number == key.attempt), run)
         return StoredFiles(self._logs, key, ended.files, holders), told
 
-    async def recent(self, caller: Caller, job_ids: Iterable[str], n: int = 30) -> dict[str, Rows]:
-        """Return the last `n` rows of each job in short, newest first, from this node's own copy.
-
-        In short: `{id, state, nominal_time, duration_ms}`, enough for a strip; `list` gives all.
-        """
+    async def recent(
+        self, caller: Caller, job_ids: Iterable[str], n: int = 30
+    ) -> dict[str, Sequence[RunSummary]]:
+        """Return the last `n` rows of each job in short, newest first, from this node's own copy."""
         agreed = self._state_client.state
         return {
-            job_id: [
-                short_run_json(run)
-                for run in self._page(agreed, RunFilter(job_id=job_id), limit=n, before="")
-            ]
+            job_id: self._newest(agreed, job_id, n)
             for job_id in job_ids
             if sees_job_id(agreed, caller, job_id)
         }
+
+    def _newest(self, agreed: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
+        rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
+        open_runs = sorted(agreed.runs_of_job(job_id), key=lambda run: run.id)[-n:]
+        rows |= {run.id: summary_of(run) for run in open_runs}  # a lost one may be open again
+        return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
 
     def check_reach(self, caller: Caller, run_id: str, job_id: str) -> None:
         """Raise NotFound when the job of a run that was found before is out of reach by now."""

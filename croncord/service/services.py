@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 from croncord.clock import Clock
 from croncord.domain.identity_provider import IdentityProvider
+from croncord.join_messages import Invitations
 from croncord.peer_status import PeerAnswer
-from croncord.ports import AuditTrail, Invitations, Ledger, Peers, RunLogs, Vault
+from croncord.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
 from croncord.service.access import AccessService
 from croncord.service.approvals import ApprovalService
 from croncord.service.audit import AuditService

@@ -16,7 +16,8 @@ from croncord.domain.level import drop_unset
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.preview import iso_utc
-from croncord.domain.run import LogInfo, Messages, Run, milliseconds
+from croncord.domain.run import LogInfo, Messages, Run
+from croncord.domain.run_summary import ms_between
 from croncord.service.open_ticks import asked_for
 from croncord.state.state import ClusterState
 
@@ -333,7 +334,7 @@ def run_json(
         attempts=[
             AttemptView.of(
                 attempt,
-                duration_ms=_between(attempt.started_at, attempt.finished_at),
+                duration_ms=ms_between(attempt.started_at, attempt.finished_at),
                 log=LogView.of(attempt.log, copies=where, confirmed_bytes=None),
                 files=FilesView.of(attempt.files),
             )
@@ -343,8 +344,8 @@ def run_json(
         reconnected_at=iso(run.reconnected.at) if run.reconnected else None,
         flow=run.flow_id,
         is_later=run.is_later and run.is_open,
-        lateness_ms=_between(run.due_at, run.started_at),
-        duration_ms=_between(run.started_at, run.finished_at),
+        lateness_ms=ms_between(run.due_at, run.started_at),
+        duration_ms=ms_between(run.started_at, run.finished_at),
         log=LogView.of(log or run.log, copies=copies, confirmed_bytes=confirmed_bytes),
         files=FilesView.of(run.files),
         kill=KillView.of(run.kill) if run.kill else None,
@@ -352,19 +353,3 @@ def run_json(
     )
     fields: Json = write_fields(view)
     return fields
-
-
-def short_run_json(run: Run) -> Json:
-    """Return what a strip of runs shows of one."""
-    return {
-        "id": run.id,
-        "state": str(run.state),
-        "nominal_time": iso_utc(run.nominal_time),
-        "duration_ms": _between(run.started_at, run.finished_at),
-    }
-
-
-def _between(earlier: datetime | None, later: datetime | None) -> int | None:
-    if earlier is None or later is None:
-        return None
-    return milliseconds(later) - milliseconds(earlier)

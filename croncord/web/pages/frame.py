@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -75,8 +75,9 @@ def setup_templates(app: web.Application) -> None:
         "schedule_words": schedule_words,
         "every": every,
         "below": below,
+        "cached": cache,
     }
-    aiohttp_jinja2.setup(
+    environment = aiohttp_jinja2.setup(
         app,
         loader=jinja2.PackageLoader("croncord.web", "templates"),
         autoescape=True,
@@ -86,6 +87,15 @@ def setup_templates(app: web.Application) -> None:
         extensions=[AsWritten],
         filters=filters,
     )
+    attribute_or_key = environment.getattr
+
+    def key_or_attribute(obj: Any, attribute: str) -> Any:
+        """Spare `job.name` the exception with which jinja2 learns that it is a key."""
+        if type(obj) is dict and attribute in obj and not hasattr(obj, attribute):
+            return obj[attribute]
+        return attribute_or_key(obj, attribute)
+
+    environment.getattr = key_or_attribute  # type: ignore[method-assign]  # setup takes no subclass
 
 
 class Frame:

@@ -51,6 +51,10 @@ class JobList:
             "jobs": answer["items"],
             "total": answer["total"],
             "recent": recent,
+            "running": {
+                job_id: [row for row in rows if row["state"] == "running"]
+                for job_id, rows in recent.items()
+            },
             "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
             "search": search,
             "typed": request.query.get("q", ""),

@@ -14,8 +14,8 @@ from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner
 from croncord.domain.level import LEVEL
 from croncord.errors import ConfigError
+from croncord.join_messages import JoinRequest
 from croncord.peer_status import PeerStatus
-from croncord.ports import JoinRequest
 from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
 
 HERE = {"http": "10.0.0.9:8470", "raft": "10.0.0.9:8471"}

@@ -1,6 +1,7 @@
 """The ledger against the dumbest possible model: a list that is filtered and sorted."""
 
 import asyncio
+import random
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
@@ -10,6 +11,8 @@ from hypothesis import strategies as st
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.run import Run, run_id
+from croncord.domain.run_summary import summary_of
+from croncord.logs import newest_rows
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import PAIR, pack_run, unpack_run
 from croncord.logs.store import Reading
@@ -238,3 +241,19 @@ async def test_days_that_have_not_changed_are_counted_once(tmp_path):
         assert second[counted[0]][0] == 3
         await ledger.delete([row(2).id])
         assert await ledger.days() == first
+
+
+async def test_the_newest_rows_in_short_are_those_of_the_first_page(tmp_path, monkeypatch):
+    monkeypatch.setattr(newest_rows, "JOBS_MAX", 2)
+    rng = random.Random(1)
+    async with ledger_at(tmp_path) as ledger:
+        for _ in range(600):
+            job, asked = rng.choices(["j1", "j2", "j3"], [5, 5, 1], k=2)
+            changed = row(rng.randrange(12), job=job, state=rng.choice(["lost", "succeeded"]))
+            if rng.random() < 0.25:
+                await ledger.delete([changed.id])
+            else:
+                ledger.put([changed])
+            limit = rng.choice([1, 3, 3, 10])
+            page = ledger.page(RunFilter(job_id=asked), limit=limit)
+            assert ledger.newest(asked, limit) == [summary_of(run) for run in page]
