@@ -23,7 +23,8 @@ class Clock(Protocol):
 
 def to_milliseconds(instant: datetime) -> datetime:
     """Cut below the millisecond: the resolution of every agreed instant."""
-    return instant.replace(microsecond=instant.microsecond // 1000 * 1000)
+    below = instant.microsecond % 1000
+    return instant.replace(microsecond=instant.microsecond - below) if below else instant
 
 
 class SystemClock:
@@ -31,7 +32,7 @@ class SystemClock:
 
     def now(self) -> datetime:
         """Return the machine's idea of now."""
-        return to_milliseconds(datetime.now(UTC))
+        return datetime.fromtimestamp(time.time_ns() // 1_000_000 / 1000, UTC)
 
     def monotonic(self) -> float:
         """Return seconds since some fixed point in the past."""

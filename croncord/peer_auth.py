@@ -11,6 +11,7 @@ network. Finished output is checked against the digest that the cluster agreed o
 
 import hashlib
 import hmac
+from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Final
 from urllib.parse import urlsplit
@@ -81,7 +82,7 @@ class PeerVerifier:
         self._keys = [_key(each) for each in (secret, *accepted)]
         self._authority = authority(url)
         self._window_ms = window_seconds * 1000
-        self._seen: dict[str, int] = {}
+        self._seen: OrderedDict[str, int] = OrderedDict()  # finds its oldest at once
         """Nonce -> when it arrived, oldest first."""
 
     def check(self, method: str, target: str, headers: Mapping[str, str], *, now_ms: int) -> str:

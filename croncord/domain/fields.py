@@ -34,7 +34,7 @@ ERRORS_MAX = 50
 """Wrong fields that are told at once; a hostile body could hold a million."""
 
 _FIRST_YEAR, _END_YEAR = 1970, 2199
-_PLAIN = frozenset({str, int, float, bool})
+_PLAIN = frozenset({str, int, float, bool, types.NoneType})
 _PATTERNS = types.MappingProxyType(
     {
         r"^[^/\x00-\x1f\x7f]+$": "must not contain `/` or control characters",
@@ -58,11 +58,11 @@ _PATTERNS = types.MappingProxyType(
 
 def write_fields(value: object) -> Any:
     """Return a value as JSON has it; of every struct in it all fields."""
-    if value is None or type(value) in _PLAIN:
+    if type(value) in _PLAIN:
         return value
     if isinstance(value, msgspec.Struct):
-        names = zip(value.__struct_encode_fields__, value.__struct_fields__, strict=True)
-        return {told: write_fields(getattr(value, name)) for told, name in names}
+        fields = zip(value.__struct_encode_fields__, msgspec.structs.astuple(value), strict=True)
+        return {name: it if type(it) in _PLAIN else write_fields(it) for name, it in fields}
     if isinstance(value, dict):
         return {key: write_fields(item) for key, item in value.items()}
     if isinstance(value, list | tuple):

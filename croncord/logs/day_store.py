@@ -119,9 +119,10 @@ class DayStore(ABC, Generic[Row]):
 
     def _write(self, rows: Mapping[bytes, Row]) -> None:
         """Have rows written within the commit window."""
-        self._waiting |= rows
-        self._changed(rows)
-        self._writer.kick()
+        if rows:
+            self._waiting |= rows
+            self._changed(rows)
+            self._writer.kick()
 
     def _let_go(self) -> None:
         """Keep no more rows in memory than the limit while the disk refuses them."""

@@ -110,7 +110,12 @@ def unpack(raw: bytes) -> LogKey:
 def day_of(raw: bytes) -> str:
     """Return the name of the block environment of that output's UTC day, `blocks-YYYYMMDD`."""
     stamp = min(int.from_bytes(raw[:_STAMP_BYTES], "big"), _LAST_MILLISECOND)
-    return f"blocks-{_EPOCH + timedelta(milliseconds=stamp):%Y%m%d}"
+    return _name_of_day(stamp // 86_400_000)
+
+
+@lru_cache(maxsize=128)
+def _name_of_day(since_1970: int) -> str:
+    return f"blocks-{_EPOCH + timedelta(days=since_1970):%Y%m%d}"
 
 
 def day_start(name: str, *, days_later: int = 0) -> bytes:

@@ -112,12 +112,12 @@ class GroupWriter(Generic[Batch]):
             self._tell(self._waiting_for_relief, self.failure)
 
     async def _gather(self) -> None:
-        hurried = self._hurry.is_set()
-        await asyncio.sleep(HURRIED_WINDOW_SECONDS)
-        if not hurried:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(WINDOW_SECONDS):
-                    await self._hurry.wait()
+        loop = asyncio.get_running_loop()
+        earliest = loop.time() + HURRIED_WINDOW_SECONDS
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(earliest + WINDOW_SECONDS):
+                await self._hurry.wait()
+        await asyncio.sleep(earliest - loop.time())
 
     async def _write_once(self) -> None:
         self._wanted.clear()

@@ -5,6 +5,7 @@ twice; only the first one counts, and the second one gets the first one's outcom
 part of the agreed state (every node forgets the same ids at the same entry) and of every snapshot.
 """
 
+from collections import deque
 from collections.abc import Iterable
 
 REQUESTS_KEPT = 65_536
@@ -23,22 +24,27 @@ class AppliedRequests:
         self._applied: dict[bytes, None] = dict.fromkeys(request_ids)
         self._outcomes: dict[bytes, bytes] = dict(outcomes)
         self._outcome_bytes = sum(map(len, self._outcomes.values()))
+        # To find its first key, a dict passes over all that were deleted before it.
+        self._applied_in_order = deque(self._applied)
+        self._outcomes_in_order = deque(self._outcomes)
 
     def note(self, request_id: bytes) -> bool:
         """Remember an id; False when it was applied before."""
         if request_id in self._applied:
             return False
         self._applied[request_id] = None
+        self._applied_in_order.append(request_id)
         if len(self._applied) > REQUESTS_KEPT:
-            del self._applied[next(iter(self._applied))]
+            del self._applied[self._applied_in_order.popleft()]
         return True
 
     def remember(self, request_id: bytes, outcome: bytes) -> None:
         """Keep what came of a request that was just noted; the oldest outcomes are forgotten."""
         self._outcomes[request_id] = outcome
+        self._outcomes_in_order.append(request_id)
         self._outcome_bytes += len(outcome)
         while len(self._outcomes) > OUTCOMES_KEPT or self._outcome_bytes > OUTCOME_BYTES_KEPT:
-            oldest = next(iter(self._outcomes))
+            oldest = self._outcomes_in_order.popleft()
             self._outcome_bytes -= len(self._outcomes.pop(oldest))
 
     def outcome(self, request_id: bytes) -> bytes | None:

@@ -8,7 +8,7 @@ was filled by a release whose values have fewer fields: what is as usual is in n
 """
 
 import hashlib
-from collections.abc import Iterator, MutableMapping
+from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import TypeVar
 
 import msgspec
@@ -63,6 +63,14 @@ class Table(MutableMapping[str, V]):
 
     def __contains__(self, key: object) -> bool:
         return key in self._entries
+
+    def values(self) -> ValuesView[V]:
+        """Return the dictionary's own view: the inherited one looks each key up."""
+        return self._entries.values()
+
+    def items(self) -> ItemsView[str, V]:
+        """Return the dictionary's own view."""
+        return self._entries.items()
 
     def copy_entries(self) -> dict[str, V]:
         """Return a shallow copy; the values are immutable."""

@@ -6,6 +6,7 @@ machine (DNS rebinding). Neither gets past these two checks.
 
 import ipaddress
 import socket
+from functools import lru_cache
 from typing import ClassVar
 from urllib.parse import urlsplit
 
@@ -101,6 +102,7 @@ def _split(host: str) -> tuple[str, int]:
     return found
 
 
+@lru_cache(maxsize=64)
 def _is_loopback(name: str) -> bool:
     if name.endswith(".localhost"):
         return True

@@ -26,6 +26,7 @@ from croncord.service.job_order import follow
 from croncord.service.paging import page_in_order
 from croncord.state.apply import apply
 from croncord.state.commands import PutJob, PutNode
+from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
 from croncord.state.snapshot import decode_state, encode_state
 
 pytestmark = pytest.mark.guard
@@ -67,6 +68,20 @@ def assert_at_most(limit, ratio):
         if seen[-1] <= limit:
             return
     raise AssertionError(f"at most {limit} times was to be, measured {seen}")
+
+
+def test_a_command_costs_the_same_when_the_oldest_are_forgotten():
+    def fill(requests):
+        for _ in range(REQUESTS_KEPT):
+            requests.note(request_id := os.urandom(16))
+            requests.remember(request_id, b"outcome")
+
+    def ratio():
+        filling = partial(fill, AppliedRequests())
+        first = least(filling, 1)
+        return least(filling, 1) / first
+
+    assert_at_most(2.5, ratio)
 
 
 def test_a_decision_costs_the_same_whatever_is_in_the_table(states):

@@ -20,12 +20,13 @@ class HandOver(PySyncObjBase):
         first = self.log.first_index
         end = min(commit, applied + ENTRIES_PER_TICK)
         for command, index, term in self.log[applied + 1 - first : end + 1 - first]:
-            if index != self.applied_index + 1:
-                raise Halted(f"Entry {self.applied_index + 1} is missing from the log")
+            applied += 1
+            if index != applied:
+                raise Halted(f"Entry {applied} is missing from the log")
             if command[:1] == REGULAR:
                 try:
                     self.machine.committed(index, term, command[1:])
                 except Exception as error:
                     raise Halted(f"Entry {index} could not be handed over: {error!r}") from error
-            self.applied_index = index
+        self.applied_index = applied
         return False

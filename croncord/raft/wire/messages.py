@@ -75,8 +75,10 @@ def decode(data: bytes) -> Message:
     if fields is None:
         raise ValueError("a message of unknown type")
     _check(message, fields)
-    _check(message, {name: _MAY_HAVE[name] for name in _MAY_HAVE.keys() & message.keys()})
-    if not all(type(index) is int for index in message.get("held", {}).values()):
+    for name, field in _MAY_HAVE.items():
+        if name in message:
+            _check(message, {name: field})
+    if "held" in message and not all(type(index) is int for index in message["held"].values()):
         raise ValueError(f"a {kind} message with a wrong held")
     if message["type"] == "append_entries" and "prevLogIdx" in message:
         _check(message, _APPEND_BODY)
@@ -93,8 +95,9 @@ def decode(data: bytes) -> Message:
 def _check(message: Message, fields: Mapping[str, type | tuple[type, ...]]) -> None:
     for name, kind in fields.items():
         value = message.get(name, _MISSING)
-        is_wrong = not isinstance(value, kind) or (kind is int and isinstance(value, bool))
-        if is_wrong or (type(value) is int and value < 0):
+        found = type(value)
+        is_right = found is kind or (isinstance(kind, tuple) and found in kind)
+        if not is_right or (found is int and value < 0):
             raise ValueError(f"a {message['type']} message with a wrong {name}")
 
 
