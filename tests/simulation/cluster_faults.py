@@ -215,11 +215,17 @@ class Faults:
         await People(self._world, self._rng).change(build)
 
     async def _member(self) -> None:
-        """Replace one node for good by a new one with an empty disk."""
+        """Replace one node for good by a new one with an empty disk.
+
+        Only when another node has on disk all that is lost.
+        """
         world, rng = self._world, self._rng
         if any(node.life is None for node in world.nodes.values()) or len(world.retired) > 3:
             return
         old = rng.choice(list(world.nodes.values()))
+        others = (other for other in world.nodes.values() if other is not old)
+        if not any(old.rows.items() <= other.rows.items() for other in others):
+            return
         fresh = f"n{len(world.nodes) + len(world.retired) + 1}"
         self._say(f"replace {old.name} by {fresh}")
         old.power_cut()

@@ -414,13 +414,19 @@ def scheduling_is_back(story) -> Found:
 
     for (_job, tick), runs in rows.items():
         due = seconds(tick)
-        if not story.healed_at + RECOVERY_SECONDS < due < story.ends_at - QUIET_SECONDS:
+        since = story.healed_at + RECOVERY_SECONDS
+        if not since < due < story.ends_at - QUIET_SECONDS:
             continue
         _, newest = max(by_time(story, runs).items())
         for run in newest if is_in_force(story, newest[0]) else ():
             wrong = _not_met(story, run, processes.get(run.id, []))
-            if wrong:
+            if wrong and not _was_over(story, run, since):
                 yield "no-recovery", f"{wrong}: {told(run)}"
+
+
+def _was_over(story, run: Run, since: float) -> bool:
+    """Whether a tick that is due after that time was at its end before it, by a clock that was ahead."""
+    return any(it.row.id == run.id and it.time < since for it in story.world.account.verdicts)
 
 
 def _not_met(story, run: Run, witnesses: list[Witness]) -> str:
@@ -464,7 +470,9 @@ def nothing_is_forgotten(story) -> Found:
             if key(run) not in alive and claimed < old and not (ended and ended[0] >= old):
                 yield "no-recovery", f"open, and no process: {told(run)}"
         elif run.node in state.nodes and seconds(run.assigned_at) < old:
-            yield "no-recovery", f"assigned and never claimed: {told(run)}"
+            # One that was taken for lost may have come back since, and holds its turn or its lock.
+            if not any(other.reconnected for other in waits_for(story, run, spec)):
+                yield "no-recovery", f"assigned and never claimed: {told(run)}"
         elif run.is_queued and not is_limited(story) and not waits_for(story, run, spec):  # noqa: SIM102
             if matching(story, spec, run.target):
                 yield "no-recovery", f"waits for nothing: {told(run)}"
