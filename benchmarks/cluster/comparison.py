@@ -26,7 +26,7 @@ import run_now
 from dkron import Dkron
 from failover import WATCHED_SECONDS, kill_leader
 from lateness import spawn_each_second
-from stage import WITNESS, Fleet, Start, fleet, machine, one_tick_a_second, say, starts
+from stage import WITNESS, Client, Fleet, Start, fleet, machine, one_tick_a_second, say, starts
 from system_cron import can_run
 
 PAUSE_SECONDS = 0.2
@@ -97,9 +97,10 @@ class OtherCluster:
         script, witness = at_once.witnessed(place, "now")
         leader, called = self._cluster.leader(), []
         leader.put_job("now", "@at 2099-01-01T00:00:00Z", script, 0)
+        client = Client(leader)
         for _ in range(calls):
             called.append(time.time())
-            leader.call("POST", "/jobs/now/run")
+            client.call("POST", "/v1/jobs/now/run")
             time.sleep(PAUSE_SECONDS)
         began = [start.at for start in at_once.all_starts(witness, calls)]
         return [1000 * (at - then) for at, then in zip(began, called, strict=True)]

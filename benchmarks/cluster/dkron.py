@@ -3,8 +3,10 @@
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
+import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -13,6 +15,10 @@ from typing import Any, Self
 from stage import free_ports, wait_for
 
 READY_SECONDS = 60
+BEGIN_SECONDS = 15
+BEGINS_MAX = 4
+APART_SECONDS = 1.3
+"""Nodes that begin in the same moment often find no leader."""
 ONE_NODE = {"server": "true:1"}
 """Without it Dkron runs a job on every node."""
 
@@ -22,7 +28,7 @@ class DkronNode:
 
     def __init__(self, command: list[str], name: str, http: int, log: Path) -> None:
         self.name = name
-        self._url = f"http://127.0.0.1:{http}/v1"
+        self.url = f"http://127.0.0.1:{http}"
         self._command, self._log = command, log
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -44,7 +50,7 @@ class DkronNode:
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Ask, and return the JSON."""
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self._url + path, data, method=method)  # noqa: S310
+        request = urllib.request.Request(f"{self.url}/v1{path}", data, method=method)  # noqa: S310
         request.add_header("Content-Type", "application/json")
         with urllib.request.urlopen(request, timeout=60) as answer:  # noqa: S310
             return json.loads(answer.read() or b"null")
@@ -61,6 +67,7 @@ class Dkron:
 
     def __init__(self, program: Path, place: Path) -> None:
         """`program` is the `dkron` executable, `place` an empty directory."""
+        self._place = place
         ports = free_ports(9)
         gossip = [f"127.0.0.1:{port}" for port in ports[:3]]
         self.nodes = []
@@ -76,19 +83,31 @@ class Dkron:
 
     def __enter__(self) -> Self:
         try:
-            for node in self.nodes:
-                node.start()
-            self.leader()
+            has_begun = any(self._begin() for _ in range(BEGINS_MAX))
         except BaseException:
             self.__exit__()
             raise
+        assert has_begun, f"{BEGINS_MAX} times three nodes of Dkron found no leader"
         return self
+
+    def _begin(self) -> bool:
+        """Start the nodes on empty disks; now and then such a cluster never finds a leader."""
+        for node in self.nodes:
+            shutil.rmtree(self._place / node.name, ignore_errors=True)
+            node.start()
+            time.sleep(APART_SECONDS)
+        try:
+            self.leader(BEGIN_SECONDS)
+        except AssertionError:
+            self.__exit__()
+            return False
+        return True
 
     def __exit__(self, *_error: object) -> None:
         for node in self.nodes:
             node.kill()
 
-    def leader(self) -> DkronNode:
+    def leader(self, seconds: float = READY_SECONDS) -> DkronNode:
         """Return who leads, once all agree on that."""
 
         def agreed() -> DkronNode | None:
@@ -96,5 +115,5 @@ class Dkron:
             found = [node for node in self.nodes if names == {node.name}]
             return found[0] if found else None
 
-        found: DkronNode = wait_for(agreed, READY_SECONDS, "a Dkron leader")
+        found: DkronNode = wait_for(agreed, seconds, "a Dkron leader")
         return found

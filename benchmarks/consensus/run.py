@@ -1,11 +1,12 @@
 """Committed commands per second and their latency, ours beside etcd's, in the same run.
 
-    python benchmarks/consensus/run.py [--rounds 3] [--seconds 2] [--bytes 200]
+    python benchmarks/consensus/run.py [--rounds 3] [--seconds 2] [--bytes 200] [--beside CHECKOUT]
 
 Ours: three processes on loopback, journal synced, connections encrypted; a command counts when it
 is applied on the node it was proposed on. Rounds alternate; printed are medians over the rounds
 with the least and the greatest, and how ours compares with etcd's round by round: the ratio of
-throughputs (more is better) and of median latencies (less is better).
+throughputs (more is better) and of median latencies (less is better). With `--beside`, another working
+copy of CronCord takes part likewise, such as one of an earlier release.
 """
 
 import argparse
@@ -18,6 +19,7 @@ import sys
 import tempfile
 import time
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +28,7 @@ from etcd import Etcd, is_available
 from croncord.tls.directory import Directory, NodeWish
 
 IN_FLIGHT = (1, 32, 512)
+HERE = Path(__file__).resolve().parents[2]
 
 
 def free_ports(count: int) -> list[int]:
@@ -41,9 +44,9 @@ def free_ports(count: int) -> list[int]:
 class Ours:
     """Three nodes."""
 
-    def __init__(self, directory: Path, ports: list[int], *more: str) -> None:
+    def __init__(self, directory: Path, ports: list[int], *more: str, code: Path = HERE) -> None:
         members = {f"n{i}": f"127.0.0.1:{port}" for i, port in enumerate(ports[:3])}
-        member = str(Path(__file__).with_name("member.py"))
+        member = str(code / "benchmarks/consensus/member.py")
         self._processes = [
             subprocess.Popen(
                 [sys.executable, member, name, str(directory / name), json.dumps(members), *more],
@@ -51,6 +54,7 @@ class Ours:
                 stdout=subprocess.PIPE,
                 text=True,
                 bufsize=1,
+                env={**os.environ, "PYTHONPATH": str(code)},
             )
             for name in members
         ]
@@ -93,6 +97,22 @@ class OursUnderTls(Ours):
         super().__init__(directory, ports, str(tls))
 
 
+def systems_of(options: argparse.Namespace) -> dict[str, Any]:
+    """Return what takes part, by name."""
+    systems: dict[str, Any] = {"croncord": Ours}
+    if options.tls:
+        systems["under TLS"] = OursUnderTls
+    if options.beside:
+        systems["the other"] = partial(Ours, code=options.beside.resolve())
+    if options.no_etcd:
+        pass
+    elif is_available():
+        systems["etcd"] = Etcd
+    else:
+        print("etcd, etcdctl or wrk is missing: measuring only ours")
+    return systems
+
+
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=3)
@@ -100,16 +120,9 @@ def main() -> None:
     parser.add_argument("--bytes", type=int, default=200)
     parser.add_argument("--tls", action="store_true")
     parser.add_argument("--no-etcd", action="store_true")
+    parser.add_argument("--beside", type=Path, metavar="CHECKOUT")
     options = parser.parse_args()
-    systems: dict[str, Any] = {"croncord": Ours}
-    if options.tls:
-        systems["under TLS"] = OursUnderTls
-    if options.no_etcd:
-        pass
-    elif is_available():
-        systems["etcd"] = Etcd
-    else:
-        print("etcd, etcdctl or wrk is missing: measuring only ours")
+    systems = systems_of(options)
     results: dict[tuple[bool, int, str], list[dict[str, float]]] = {}
     for _ in range(options.rounds):
         for name, system in systems.items():
@@ -136,8 +149,7 @@ def main() -> None:
         where = "leader" if at_leader else "follower"
         print(f"{where:8} {in_flight:9} {name:>8} ", end="")
         print(f"{columns[0]:>24} {columns[1]:>20} {columns[2]:>24}")
-    if "etcd" in systems:
-        print_ratios(results)
+    print_ratios(results)
 
 
 def spread(values: list[float]) -> str:
@@ -148,14 +160,14 @@ def spread(values: list[float]) -> str:
 
 
 def print_ratios(results: dict[tuple[bool, int, str], list[dict[str, float]]]) -> None:
-    """Print ours over etcd's, round by round."""
+    """Print ours over the others', round by round."""
     for at_leader, in_flight, name in sorted(results, reverse=True):
-        if name != "etcd":
+        if name not in {"etcd", "the other"}:
             continue
         pairs = list(
             zip(
                 results[at_leader, in_flight, "croncord"],
-                results[at_leader, in_flight, "etcd"],
+                results[at_leader, in_flight, name],
                 strict=True,
             )
         )
@@ -165,8 +177,8 @@ def print_ratios(results: dict[tuple[bool, int, str], list[dict[str, float]]]) -
         }
         where = "leader" if at_leader else "follower"
         print(
-            f"{where:8} {in_flight:9}: throughput {ratios['per_second']} x etcd's, "
-            f"p50 {ratios['p50_ms']} x etcd's"
+            f"{where:8} {in_flight:9}: throughput {ratios['per_second']} x {name}'s, "
+            f"p50 {ratios['p50_ms']} x {name}'s"
         )
 
 
