@@ -10,12 +10,14 @@ import subprocess
 import sys
 import tarfile
 import time
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
+import life_since_2
 import pytest
 from fake_clocks import FAKETIME
 from fleet import Fleet
-from node_of_release import PASSWORD, answers
+from node_of_release import LEFT_OPEN, PASSWORD, answers
 from releases import releases
 from test_access_everywhere import ask
 
@@ -35,25 +37,30 @@ def then(told) -> dict[str, str]:
 
 
 def missing(was, now, path="") -> list[str]:
-    """Return what was told and is not any more. More may be told; lists are compared by their ids."""
+    """Return what was told and is not any more. More may be told.
+
+    What stands in lists is compared by its id or name; without one, by its place.
+    """
     if isinstance(was, dict) and isinstance(now, dict):
         told = [key for key in was if was[key] is not None]
         return [it for key in told for it in missing(was[key], now.get(key), f"{path}.{key}")]
     if isinstance(was, list) and isinstance(now, list) and was and isinstance(was[0], dict):
-        found = {_name(each): each for each in now}
-        return [it for each in was for it in missing(each, found.get(_name(each)), path)]
+        found = dict(_by_name(now))
+        return [it for name, each in _by_name(was) for it in missing(each, found.get(name), path)]
     return [] if was == now else [f"{path} was {was!r} and is {now!r}"]
 
 
-def _name(item: dict) -> object:
-    return item.get("id") or item.get("name") or item.get("index") or item.get("version")
+def _by_name(items: list[dict]) -> Iterator[tuple[object, dict]]:
+    for place, item in enumerate(items):
+        names = (item.get(key) for key in ("id", "name", "index", "version", "job"))
+        yield next(filter(None, names), place), item
 
 
-def kept(told: dict) -> dict:
-    """Return what was told, without the run that was cut off, and which run of a job was the last."""
+def kept(told: dict, left_out: Collection[str]) -> dict:
+    """Return what was told, without these jobs and their runs, and which run of a job was the last."""
     asked = dict(told["asked"])
     for path, names in (("/api/v1/jobs?limit=500", "name"), ("/api/v1/runs?limit=500", "job")):
-        items = [item for item in asked[path]["items"] if item[names] != "hangs"]
+        items = [item for item in asked[path]["items"] if item[names] not in left_out]
         asked[path] = {"items": [{**item, "last_run": None} for item in items]}
     return {"asked": asked, "outputs": told["outputs"]}
 
@@ -90,11 +97,14 @@ def test_a_node_goes_on_with_the_disk_of_a_release(release, tmp_path):
         node = fleet["n1"]
         hung = node.get("/api/v1/runs?job=hangs")["items"][0]["id"]
         assert fleet.wait_run(hung)["state"] == "lost"
-        assert missing(kept(told), answers(node)) == []
+        assert missing(kept(told, ["hangs"]), answers(node, told["asked"])) == []
         assert sign_in(node) == 303
         run_id = node.post("/api/v1/jobs/uses/run")["id"]
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
         surface(release, fleet)
+        if release.level >= 2:
+            life_since_2.go_on(fleet, node, told["keys"])
+            life_since_2.end_waiting(fleet, node, told["keys"])
 
 
 def surface(release, fleet) -> None:
@@ -141,10 +151,11 @@ def test_a_new_cluster_begins_with_the_backup_of_a_release(release, tmp_path):
     assert done.returncode == 0, done.stderr
     node._arguments += ["--secret-file", str(tmp_path / "old-secret")]
     with fleet:
-        now = answers(node)
-        old = {"asked": kept(told)["asked"], "outputs": told["outputs"]}
+        now = answers(node, told["asked"])
         assert now["outputs"] == told["outputs"]
-        assert missing(old, now) == []
+        assert missing(kept(told, LEFT_OPEN), now) == []
         assert sign_in(node) == 303
         run_id = node.post("/api/v1/jobs/uses/run")["id"]
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
+        if release.level >= 2:
+            life_since_2.go_on(fleet, node, told["keys"])

@@ -23,7 +23,9 @@ LOOK_EVERY = 25
 def scenes(level: int) -> Iterator[Journal]:
     """Play every scene in a cluster at a level; those with what came later are left out."""
     modules = ["scenes_of_jobs", "scenes_of_runs", "scenes_of_access", "scenes_of_notices"]
-    modules += [f"scenes_since_{number}" for number in range(2, level + 1)]
+    for number in range(2, level + 1):
+        found = Path(__file__).parent.glob(f"scenes_since_{number}*.py")
+        modules += sorted(path.stem for path in found)
     Scene.LEVEL = level
     for name in modules:
         importlib.import_module(name)

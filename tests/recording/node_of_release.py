@@ -1,15 +1,18 @@
 """The data directory of a node of a release, and a backup of it, with what its API said of them.
 
 The node is a real one. It lives as a user's does: jobs that succeed, fail, are tried again and follow
-each other, secrets, people, channels; at its end a script is still running.
+each other, secrets, people, channels; at its end a script is still running. `life_since_2` has what it does
+besides since that level.
 """
 
 import json
 import lzma
 import tarfile
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
+import life_since_2
 import psutil
 from fleet import TOKEN, Fleet, FleetNode, wait_for
 from releases import Release
@@ -39,8 +42,10 @@ ASKED = (
     "/api/v1/jobs/whole",
     "/api/v1/jobs/whole/versions",
 )
-"""What must be answered as it was."""
+"""What must be answered as it was, by a node of any level."""
 
+LEFT_OPEN = ("hangs", *life_since_2.LEFT_OPEN)
+"""Jobs of which a run is not over when the node ends."""
 PASSWORD = "correct horse battery"
 WHOLE = {
     "name": "whole",
@@ -91,9 +96,14 @@ class RecordedFleet(Fleet):
         self.nodes[0].PROGRAM = SMALL_SNAPSHOTS
 
 
-def live(fleet: Fleet) -> None:
-    """Do what users do."""
-    node = fleet["n1"]
+def whole(level: int) -> dict:
+    """Return a job with all fields that a level knows."""
+    return WHOLE if level < 2 else life_since_2.whole(WHOLE)
+
+
+def live(fleet: Fleet, level: int) -> dict[str, str]:
+    """Do what users do at a level; returns the keys that they were given."""
+    node, every_field = fleet["n1"], whole(level)
 
     def put(path: str, body: dict) -> None:
         answer = node.call("PUT", f"/api/v1/{path}", body)
@@ -121,32 +131,47 @@ def live(fleet: Fleet) -> None:
     job("environment", "env | cut -d= -f1 | sort\n")
     job("hangs", "echo begun; sleep 600\n", notify={"muted": True})
     job("gone", "true\n")
-    node.post("/api/v1/jobs", WHOLE)
+    node.post("/api/v1/jobs", every_field)
     runs = [run(name) for name in ("hello", "breaks", "uses", "environment", "gone")]
     for run_id in runs:
         fleet.wait_run(run_id)
     for number in range(30):
         fleet.wait_run(run("hello" if number % 10 == 0 else "uses"))
-    put("jobs/whole", WHOLE | {"description": "Says everything, in its second version"})
+    put("jobs/whole", every_field | {"description": "Says everything, in its second version"})
     assert node.call("DELETE", "/api/v1/jobs/gone").status == 204
+    keys = {}
+    if level >= 2:
+        keys = life_since_2.settle(
+            node, {"kind": "command", "command": "page"}, {"channels": ["page"]}
+        )
+        life_since_2.use(fleet, node, keys)
+        life_since_2.leave_open(fleet, node)
     fleet.wait_run(run("hangs"), "running")
     wait_for((node.data_dir / "raft" / "snapshot").exists, 30, "a snapshot")
     wait_for(lambda: not _is_busy(node), 30, "what follows to be over")
+    return keys
 
 
 def _is_busy(node: FleetNode) -> bool:
     waiting = [each["state"] for each in node.get("/api/v1/notifications")["items"]]
     runs = node.get("/api/v1/runs?limit=500")["items"]
     return "pending" in waiting or any(
-        run["state"] in ("pending", "running") and run["job"] != "hangs" for run in runs
+        run["state"] in ("pending", "running") and run["job"] not in LEFT_OPEN for run in runs
     )
 
 
-def answers(node: FleetNode) -> dict:
-    """Return what the node says of everything that must be kept, outputs included."""
-    told = {path: node.get(path) for path in ASKED}
+def asked(node: FleetNode, level: int) -> list[str]:
+    """Return what a node of a level is asked for."""
+    return [*ASKED, *(life_since_2.asked(node) if level >= 2 else ())]
+
+
+def answers(node: FleetNode, paths: Iterable[str]) -> dict:
+    """Return what the node says to each of these, what its runs printed, and the files they had."""
+    told = {path: node.get(path) for path in paths}
     runs = [run["id"] for run in told[ASKED[1]]["items"] if run["state"] in ("succeeded", "failed")]
-    outputs = {run: node.call("GET", f"/api/v1/runs/{run}/log").body.decode() for run in runs}
+    texts = {run: f"/api/v1/runs/{run}/log" for run in runs}
+    texts |= {path: path for path in life_since_2.files(told)}
+    outputs = {name: node.call("GET", path).body.decode() for name, path in texts.items()}
     return {"asked": told, "outputs": outputs}
 
 
@@ -157,8 +182,8 @@ def record(release: Release, work: Path, directory: Path) -> dict:
     """
     with RecordedFleet(work, release) as fleet:
         node = fleet["n1"]
-        live(fleet)
-        told = answers(node)
+        keys = live(fleet, release.level)
+        told = answers(node, asked(node, release.level)) | {"keys": keys}
         metrics = node.call("GET", "/metrics").body.decode()
         backup = directory / "croncord.backup"
         release.python(
@@ -169,7 +194,8 @@ def record(release: Release, work: Path, directory: Path) -> dict:
         assert node.stop() == 0
         told["stopped_at"] = time.time()
         _end_scripts(node)
-    (node.data_dir / "logs" / "reserve").unlink()  # random bytes, made anew where they are missing
+    for path in node.data_dir.rglob("reserve"):
+        path.unlink()  # random bytes, made anew where they are missing
     with tarfile.open(directory / "node.tar.xz", "w:xz") as tar:
         tar.add(node.data_dir, node.name)
     (directory / "answers.json.xz").write_bytes(lzma.compress(json.dumps(told).encode()))
@@ -186,7 +212,13 @@ def record(release: Release, work: Path, directory: Path) -> dict:
 
 def _end_scripts(node: FleetNode) -> None:
     """Pull the plug on what still runs: for who starts next it is as after a power cut."""
-    for process in psutil.process_iter(["cwd"]):
-        if (process.info["cwd"] or "").startswith(str(node.data_dir)):
-            for each in (*process.children(recursive=True), process):
-                each.kill()
+    found = {
+        each
+        for process in psutil.process_iter(["cwd"])
+        if (process.info["cwd"] or "").startswith(str(node.data_dir))
+        for each in (process, *process.children(recursive=True))
+    }
+    for process in found:
+        process.suspend()  # none is to see another one end, and write that down
+    for process in found:
+        process.kill()

@@ -5,8 +5,9 @@ from collections import Counter
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import life_since_2
 from fleet import Fleet, FleetNode, wait_for
-from node_of_release import PASSWORD, SMALL_SNAPSHOTS, WHOLE
+from node_of_release import PASSWORD, SMALL_SNAPSHOTS, whole
 from notice_servers import HttpSink
 from releases import Release
 from replay import differences, tables
@@ -68,6 +69,9 @@ class MixedFleet(Fleet):
         super().__init__(directory, 3)
         self._witness, self._flag = directory / "witness", directory / "flag"
         self._sink = sink
+        self._level = release.level
+        """What every node knows, however far the upgrade has come."""
+        self._keys: dict[str, str] = {}
         self._used = 0
         """How many times a node was used."""
         self._failed: set[str] = set()
@@ -111,8 +115,21 @@ class MixedFleet(Fleet):
         node.post("/api/v1/users", {"name": "ada", "role": "viewer", "password": PASSWORD})
         for job in jobs(self._witness, self._flag):
             node.post("/api/v1/jobs", {"overlap": "allow", **job})
+        if self._level >= 2:
+            self._settle_newer(node)
         self._long = node.post("/api/v1/jobs/long/run")["id"]
         self.wait_run(self._long, "running")
+
+    def _settle_newer(self, node: FleetNode) -> None:
+        """Give it what came with level 2, as soon as it is there."""
+
+        def is_there() -> bool:
+            return node.get("/api/v1/cluster")["level"]["agreed"] == self._level
+
+        wait_for(is_there, PATIENCE, "the level of the release")
+        body = '{"event": "{event}", "run": {"id": "{run}"}}'
+        team = {"kind": "webhook", "url": self._sink.url, "body": body}
+        self._keys = life_since_2.settle(node, team, {"channels": ["hook"]})
 
     def use(self, *nodes: FleetNode) -> None:
         """Do through each of these nodes what people do, and see that it takes effect."""
@@ -127,6 +144,8 @@ class MixedFleet(Fleet):
             hanging.append(_run(node, "hangs"))
             self._backfill(node)
             self._edit(node)
+            if self._level >= 2:
+                self._failed.add(life_since_2.use(self, node, self._keys))
         for node, run_id in zip(nodes, hanging, strict=True):
             self.wait_run(run_id, "running", seconds=PATIENCE)
             node.post(f"/api/v1/runs/{run_id}/kill", {"grace_seconds": 0})
@@ -158,7 +177,8 @@ class MixedFleet(Fleet):
 
     def _edit(self, node: FleetNode) -> None:
         """Save a job with all fields, then edit it through another node, and a user and a channel."""
-        job = WHOLE | {"name": f"whole-{self._used}", "target": {"nodes": ["n1", "n2"]}}
+        job = whole(self._level) | {"name": f"whole-{self._used}"}
+        job["target"] = job["target"] | {"nodes": ["n1", "n2"]}
         node.post("/api/v1/jobs", job)
         other = next(each for each in self.alive() if each is not node)
         _put(other, f"jobs/{job['name']}", job | {"description": node.name, "nice": 7})
@@ -170,7 +190,8 @@ class MixedFleet(Fleet):
             saved = each.get(f"/api/v1/jobs/{job['name']}")
             assert (saved["description"], saved["nice"]) == (node.name, 7)
             assert saved["retries"].items() >= job["retries"].items()
-            assert [user["role"] for user in each.get("/api/v1/users")["items"]] == [role]
+            roles = {user["name"]: user["role"] for user in each.get("/api/v1/users")["items"]}
+            assert roles["ada"] == role
             channels = each.get("/api/v1/notifications/channels")["items"]
             assert [item["to"] for item in channels if item["name"] == "page"] == [to]
 
