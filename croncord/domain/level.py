@@ -21,10 +21,10 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-LEVEL: Final = 2
+LEVEL: Final = 3
 """The newest level that this release knows."""
 
-FIRST_RELEASES: Final = ("0.1.0", "0.2.0")
+FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0")
 """The first release that knows level 1, level 2 and so on."""
 
 

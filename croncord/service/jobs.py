@@ -343,14 +343,15 @@ class JobService:
             raise Invalid(errors)
 
         def command(at: datetime) -> PutJob:
+            now = self._state_client.state
+            old = now.jobs.get(job_id)
             return PutJob(
                 at=at,
                 by=caller.name,
                 job_id=job_id,
                 spec=spec,
-                next_due=first_undecided(
-                    spec, self._state_client.state.jobs.get(job_id), job_id, at
-                ),
+                next_due=first_undecided(spec, old, job_id, at),
+                decided_until=old.decided_until if old and now.level >= 3 else None,
                 expect_version=expect_version,
                 must_exist=expect_version != 0,
             )

@@ -61,6 +61,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     expect_version: int | None = None
     must_exist: bool = False
     """Refuse to create: the job may have been deleted since it was read."""
+    decided_until: Annotated[Instant | None, since(3)] = None
+    """Up to where the job's ticks had been decided when `next_due` was worked out."""
 
 
 class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):

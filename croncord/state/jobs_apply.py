@@ -61,7 +61,11 @@ def _is_behind(old: Job, command: PutJob) -> bool:
     if old.next_due is not None and old.next_due <= command.at:
         return True
     decided, due = old.decided_until, command.next_due
-    return decided is not None and due is not None and due <= decided
+    if decided is None:
+        return False
+    if command.decided_until is not None and decided < command.decided_until:
+        return True  # the clock was set back since, and those ticks come again
+    return due is not None and due <= decided
 
 
 def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:

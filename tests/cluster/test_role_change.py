@@ -53,7 +53,7 @@ class FleetThatChanges(Fleet):
 def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
     with FleetThatChanges(tmp_path) as fleet:
         member, changing = fleet.nodes[0], fleet.changing
-        wait_for(lambda: member.get("/api/v1/cluster")["level"]["agreed"] == 2, 20, "level 2")
+        wait_for(lambda: member.get("/api/v1/cluster")["level"]["agreed"] >= 2, 20, "level 2")
         runs = []
         for role, voters, is_done in (
             ("worker", 2, lambda: fleet.role() == "worker"),

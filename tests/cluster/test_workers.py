@@ -23,7 +23,7 @@ class FleetWithWorker(Fleet):
     def __enter__(self):
         super().__enter__()
         wait_for(
-            lambda: self.nodes[0].get("/api/v1/cluster")["level"]["agreed"] == 2, 20, "level 2"
+            lambda: self.nodes[0].get("/api/v1/cluster")["level"]["agreed"] >= 2, 20, "level 2"
         )
         joins = [word for node in self.nodes for word in ("--join", node.url)]
         token_file = self.directory / "join-token"

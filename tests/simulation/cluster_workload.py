@@ -258,4 +258,11 @@ def put(job_id: str, spec: JobSpec, at, expect_version: int | None, old: Job | N
     """Build what the services build."""
     after = max(at, old.decided_until) if old and old.decided_until else at
     due = first_tick(spec, job_id, at, after)
-    return PutJob(at=at, job_id=job_id, spec=spec, next_due=due, expect_version=expect_version)
+    return PutJob(
+        at=at,
+        job_id=job_id,
+        spec=spec,
+        next_due=due,
+        decided_until=old.decided_until if old else None,
+        expect_version=expect_version,
+    )

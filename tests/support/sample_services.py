@@ -106,19 +106,21 @@ class Office:
         replica.subscribe(office.note_change)
         now = clock.now()
         await office.do(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))
-        for name in nodes:
-            node = Node(
-                name=name,
-                http=f"http://{name}.example:8470",
-                raft=f"{name}.example:8471",
-                labels={"disk": name},
-                version="0.2.0",
-                joined_at=now,
-                changed_at=now,
-            )
-            await office.do(PutNode(at=now, node=node))
-        term = replica.state.term
-        await office.do(RaiseLevel(at=now, by="node:n1", term=term, level=LEVEL))
+        for known, level in ((1, 2), (LEVEL, LEVEL)):  # nodes tell theirs from level 2 on
+            for name in nodes:
+                node = Node(
+                    name=name,
+                    http=f"http://{name}.example:8470",
+                    raft=f"{name}.example:8471",
+                    labels={"disk": name},
+                    version="0.2.0",
+                    level=known,
+                    joined_at=now,
+                    changed_at=now,
+                )
+                await office.do(PutNode(at=now, node=node))
+            term = replica.state.term
+            await office.do(RaiseLevel(at=now, by="node:n1", term=term, level=level))
         return office
 
     async def close(self):

@@ -8,6 +8,7 @@ from many_nodes import crowd_of_nodes
 
 from croncord.cli.cluster import level_words, quorum_words
 from croncord.domain.health import judge
+from croncord.domain.level import LEVEL
 from croncord.service import Caller
 from croncord.state.commands import PutNode
 
@@ -230,11 +231,11 @@ def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_
 ):
     node.state.level = 1
     assert croncord("cluster", "hold-level")[1].startswith("Held: ")
-    assert "level    1 of 2: token:admin holds it (cron" in croncord("cluster", "status")[1]
+    assert f"level    1 of {LEVEL}: token:admin holds it (cron" in croncord("cluster", "status")[1]
     assert croncord("cluster", "release-level")[1].startswith("Released: ")
-    assert "level    1 of 2: rises in a moment\n" in croncord("cluster", "status")[1]
-    node.state.level = 2
-    assert "level    2\n" in croncord("cluster", "status")[1]
+    assert f"level    1 of {LEVEL}: rises in a moment\n" in croncord("cluster", "status")[1]
+    node.state.level = LEVEL
+    assert f"level    {LEVEL}\n" in croncord("cluster", "status")[1]
     assert "its way back is a backup" in croncord("cluster", "hold-level")[1]
 
 

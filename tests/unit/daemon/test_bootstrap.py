@@ -16,7 +16,6 @@ from croncord.daemon.bootstrap import (
     sha256,
     tell_public_url,
 )
-from croncord.domain.level import LEVEL
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
 from croncord.raft.solo import SoloReplica
@@ -57,7 +56,7 @@ async def test_a_node_makes_itself_known_once_and_again_only_when_it_changed(tmp
 async def test_a_node_tells_when_its_machine_has_started_again(tmp_path, replica):
     await introduction(tmp_path, replica).run()
     term = replica.state.term
-    await replica.propose(RaiseLevel(at=SystemClock().now(), by="node:n1", term=term, level=LEVEL))
+    await replica.propose(RaiseLevel(at=SystemClock().now(), by="node:n1", term=term, level=2))
     job = Job(
         id="id-start",
         version=1,
@@ -80,7 +79,7 @@ async def test_the_public_address_is_told_once_all_nodes_understand_it(tmp_path,
     await clock.advance(5)
     assert not telling.done()
     term = replica.state.term
-    await replica.propose(RaiseLevel(at=clock.now(), by="node:n1", term=term, level=LEVEL))
+    await replica.propose(RaiseLevel(at=clock.now(), by="node:n1", term=term, level=2))
     await clock.advance(5)
     await telling
     assert replica.state.notify_rule.reached_at == url

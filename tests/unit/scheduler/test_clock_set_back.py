@@ -2,12 +2,14 @@
 
 import pytest
 from builders import NOON, Cluster, at
+from msgspec import structs
 
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.notification import Channel, NotifySettings
 from croncord.domain.run import run_id
-from croncord.state.commands import PutChannel, SetNotifySettings
+from croncord.domain.ticks import first_undecided
+from croncord.state.commands import PutChannel, PutJob, SetNotifySettings
 
 DAYS = 2 * 86400
 
@@ -28,6 +30,23 @@ def test_jobs_go_on_by_the_new_time_and_their_history_says_why():
     assert cluster.rows[-1].detail == "ticks up to 2026-11-26 12:01:00 UTC had been decided"
     cluster.run_until(at(240))
     assert [run.nominal_time for run in cluster.open_runs()] == [at(120)]
+
+
+def test_an_edit_that_was_made_by_the_wrong_clock_is_worked_out_anew():
+    cluster = Cluster()
+    job = cluster.add_job(schedule="* * * * *")
+    cluster.now = at(DAYS)
+    cluster.decide()
+    seen = cluster.state.jobs[job.id]
+    spec = structs.replace(job.spec, schedule=("*/1 * * * * *",))
+    due = first_undecided(spec, seen, job.id, cluster.now)
+    cluster.set_back(at(10))
+    edit = PutJob(
+        at=at(11), job_id=job.id, spec=spec, next_due=due, decided_until=seen.decided_until
+    )
+    assert cluster.do(edit).refusal.code == "behind"
+    cluster.now = at(11)
+    assert cluster.add_job(schedule="*/1 * * * * *").next_due == at(12)
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
+from croncord.domain.level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.raft.solo import SoloReplica
 from croncord.service.cluster import WantedLogLevel
@@ -194,5 +195,10 @@ async def test_an_admin_alone_holds_the_level_and_lets_it_rise(office):
     office.replica.state.level = 1
     assert (await office.services.level.hold(ADMIN))["held_by"] == ADMIN.name
     shown = await office.services.cluster.show(VIEWER)
-    assert shown["level"] == {"agreed": 1, "newest": 2, "held_by": ADMIN.name, "nodes_below": []}
+    assert shown["level"] == {
+        "agreed": 1,
+        "newest": LEVEL,
+        "held_by": ADMIN.name,
+        "nodes_below": [],
+    }
     assert (await office.services.level.release(ADMIN))["held_by"] == ""
