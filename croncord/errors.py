@@ -144,6 +144,10 @@ class NoLeader(CronCordError):
     exit_code = 3
 
 
+class LeaderChanged(NoLeader):
+    """What was to be agreed while this node led was not, and never will be: look again, then repeat it."""
+
+
 class NotReady(CronCordError):
     """This node cannot answer yet: it is starting, catching up or shutting down."""
 

@@ -3,7 +3,8 @@
 It watches its own copy of the agreed state and nothing else. What it does with an attempt:
 
     pending, assigned here     claim it, many in one proposal
-    running, not in hand       judge it by its note, see `croncord.node.agent_journal`
+    running, not in hand       judge it by its note, see `croncord.node.agent_journal`; one that was
+                               claimed for this node together with its assignment has none
     running, in hand           see it through; end it when its end is asked for
     in hand, declared lost     say that it runs here, so that it counts as running again
     in hand, no longer ours    end it
@@ -22,10 +23,10 @@ from croncord.clock import Clock
 from croncord.domain import start_window
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.run import Run
-from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.errors import Conflict, CronCordError, NotFound, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.result_queue import ResultQueue, result_of, unstarted
-from croncord.node.starter import AssignmentRevoked, Starter
+from croncord.node.starter import AssignmentRevoked, Starter, was_claimed_along
 from croncord.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
 from croncord.state.overlapping import running_beside
@@ -183,10 +184,31 @@ class Agent:
             else:
                 break
         # Notes on a disk that went back say of what was started since that it is still to be started.
-        current = set() if self._replica.status().rolled_back else set(self._mine())
+        is_believed = not self._replica.status().rolled_back
+        current = set(self._mine()) if is_believed else set()
         await self._journal.forget(set(self._journal.keys()) - current - self._tasks.keys())
+        if not (is_believed and self._journal.is_whole):
+            await self._note_unknown()
         self._is_caught_up = True
         self._news.set()
+
+    async def _note_unknown(self) -> None:
+        """Note which runs may have been started without a trace on this disk."""
+        while True:
+            unknown = {
+                key
+                for key, run in self._mine().items()
+                if run.state is not RunState.PENDING
+                # Of one that was claimed along, a `claiming` may have been overtaken by its start.
+                and (self._journal.note(key) is None or was_claimed_along(run))
+            } - self._tasks.keys()
+            try:
+                await self._journal.make_whole(sorted(unknown))
+            except StoreError as error:
+                log.warning("nothing is taken up yet: %s %s", error.message, error.hint)
+                await self._clock.sleep(_RETRY_SECONDS)
+            else:
+                return
 
     def _mine(self) -> dict[LogKey, Run]:
         runs = self._replica.state.runs_of_node(self._name)
@@ -255,6 +277,11 @@ class Agent:
             self._news.set()
 
     def _claim_due(self, pending: dict[LogKey, Run]) -> None:
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        if not pending:
+            return
         now = self._leader_now()
         me = self._replica.state.nodes.get(self._name)
         early = {key: (run.due_at - now).total_seconds() for key, run in pending.items()}
@@ -271,9 +298,6 @@ class Agent:
         if due and may_claim and self._claiming is None:
             self._claiming = self._spawn(self._claim(due[:CLAIMS]))
         later = [seconds for seconds in early.values() if seconds > CLAIM_AHEAD_SECONDS]
-        if self._alarm is not None:
-            self._alarm.cancel()
-            self._alarm = None
         waits = [min(later) - CLAIM_AHEAD_SECONDS] if later else []
         if short_of:
             waits.append(PRESSURE_LOOK_SECONDS)
@@ -360,8 +384,8 @@ class Agent:
         note = self._journal.note(key)
         if note is Note.STARTING and not self._is_surely_unstarted(key):
             return self._lost(key, "its node restarted when it was about to start or ran")
-        if note is None:
-            return self._lost(key, "its node lost its own notes: it may have run")
+        if note is Note.UNKNOWN:
+            return self._lost(key, "its machine restarted or lost its notes: it may have run")
         return await self._starter.start(key) or await self._follow(key)
 
     def _is_surely_unstarted(self, key: LogKey) -> bool:
@@ -383,8 +407,12 @@ class Agent:
     async def _follow(self, key: LogKey) -> RunResult:
         end = await self._runner.wait(key)
         # Nothing has ended in the future: then this machine's clock was set back since the start.
-        set_back = max(timedelta(), end.finished_at - self._clock.now())
-        return result_of(end, ahead=self._ahead() + set_back)
+        ahead = self._ahead() + max(timedelta(), end.finished_at - self._clock.now())
+        run = self._replica.state.open_runs.get(key.run_id)
+        if run is not None and end.started_at is not None:
+            # It waited for its instant; how far the clocks are apart is known to some milliseconds only.
+            ahead = min(ahead, end.started_at - run.due_at)
+        return result_of(end, ahead=ahead)
 
     def _lost(self, key: LogKey, detail: str) -> RunResult:
         return unstarted(key, RunState.LOST, Reason.NODE_RESTARTED, self._leader_now(), detail)

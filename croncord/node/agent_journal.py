@@ -6,7 +6,13 @@ is started. After a restart a run that is this node's by agreement is judged by 
     claiming   it was not started: it may be
     starting   it was started, or was about to be: ask the runner. If that knows nothing it was not
                started, unless the machine was restarted since: then the run is lost
-    none       the notes were lost with the disk: whether it ran cannot be known, so it is lost
+    unknown    whether it ran cannot be known, so it is lost
+    none       the leader claimed it for this node, and it starts without a note: ask the runner. If that knows
+               nothing it was not started
+
+The runner's directories are not flushed. So after a restart of the machine, as on a disk without notes or one that
+went back in time, a node first notes `unknown` for what it is said to have in hand and may have started without a
+trace. The line `whole` says that this was done, until the machine's next start.
 
 The file has a line per note, `claiming RUN ATTEMPT`; the last line about an attempt counts, and
 `done` takes it away. Notes below a line `boot ID` were made while the machine had that boot id. What is
@@ -33,15 +39,24 @@ class Note(StrEnum):
 
     CLAIMING = "claiming"
     STARTING = "starting"
+    UNKNOWN = "unknown"
 
 
 _DONE = "done"
+_WHOLE = "whole"
 _BOOT = "boot"
 _log = logging.getLogger(__name__)
 
 
 class AgentJournal(Protocol):
     """Where notes are kept."""
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether a run without a note, which the runner does not know, was surely not started."""
+
+    async def make_whole(self, unknown: Sequence[LogKey]) -> None:
+        """Note what may have been started without a note: all else was not. Raises StoreError."""
 
     def note(self, key: LogKey) -> Note | None:
         """Return the last note about an attempt."""
@@ -65,10 +80,17 @@ class VolatileJournal:
     def __init__(self) -> None:
         self._notes: dict[LogKey, Note] = {}
         self._earlier: set[LogKey] = set()
+        self.is_whole = False
+
+    async def make_whole(self, unknown: Sequence[LogKey]) -> None:
+        """Note what may have been started without a note."""
+        await self.write(Note.UNKNOWN, unknown)
+        self.is_whole = True
 
     def reboot(self) -> None:
         """Have the machine restarted."""
         self._earlier.update(self._notes)
+        self.is_whole = False
 
     def note(self, key: LogKey) -> Note | None:
         """Return the last note about an attempt."""
@@ -103,6 +125,7 @@ class FileJournal:
         self._notes: dict[LogKey, Note] = {}
         self._earlier: set[LogKey] = set()
         """Attempts whose note was made before the machine was restarted, for all that is known."""
+        self.is_whole = False
         self._unwritten: list[str] = []
         self._writing = asyncio.Lock()
         self._next_flush: asyncio.Task[None] | None = None
@@ -137,14 +160,20 @@ class FileJournal:
         """All attempts with a note."""
         return list(self._notes)
 
+    async def make_whole(self, unknown: Sequence[LogKey]) -> None:
+        """Note what may have been started without a note: all else was not. Raises StoreError."""
+        await self.write(Note.UNKNOWN, unknown)
+        await self._write_lines([f"{_WHOLE}\n"])
+
     async def write(self, note: Note, keys: Sequence[LogKey]) -> None:
         """Make a note about each; durable when this returns. Raises StoreError."""
-        self._unwritten += [_line(note, key) for key in keys]
+        await self._write_lines([_line(note, key) for key in keys])
+
+    async def _write_lines(self, lines: Sequence[str]) -> None:
+        self._unwritten += lines
         if self._next_flush is None:
             self._next_flush = asyncio.create_task(self._flush())
         await asyncio.shield(self._next_flush)
-        self._notes.update(dict.fromkeys(keys, note))
-        self._earlier.difference_update(keys)
 
     async def forget(self, keys: Iterable[LogKey]) -> None:
         """Take notes away; written with the next note."""
@@ -162,6 +191,8 @@ class FileJournal:
                 await asyncio.to_thread(self._keep, text, whole)
             except OSError as error:
                 raise self._refusal(error) from error
+            for line in lines:  # before the next flush, which may write the file afresh
+                self._take(line, is_present=True)
 
     def _keep(self, text: str, whole: str) -> None:
         """Append the text; or write the file afresh, when it has grown or refuses."""
@@ -202,7 +233,8 @@ class FileJournal:
         present = [
             _line(note, key) for key, note in self._notes.items() if key not in self._earlier
         ]
-        return "".join([*earlier, f"{_BOOT} {self._boot}\n", *present])
+        whole = [f"{_WHOLE}\n"] if self.is_whole else []
+        return "".join([*earlier, f"{_BOOT} {self._boot}\n", *present, *whole])
 
     def _read(self, data: bytes) -> None:
         whole = data[: data.rfind(b"\n") + 1].decode("ascii", errors="replace")
@@ -211,14 +243,19 @@ class FileJournal:
             words = line.split(" ")
             if words[0] == _BOOT:
                 is_present = words[1:] == [self._boot] != [""]
-            if len(words) != 3 or not words[2].isdigit():
-                continue
-            key = LogKey(words[1], int(words[2]))
-            if words[0] == _DONE:
-                self._notes.pop(key, None)
-            elif words[0] in set(Note):
-                self._notes[key] = Note(words[0])
-                (self._earlier.discard if is_present else self._earlier.add)(key)
+            self._take(line, is_present=is_present)
+
+    def _take(self, line: str, *, is_present: bool) -> None:
+        words = line.split()
+        self.is_whole |= is_present and words == [_WHOLE]
+        if len(words) != 3 or not words[2].isdigit():
+            return
+        key = LogKey(words[1], int(words[2]))
+        if words[0] == _DONE:
+            self._notes.pop(key, None)
+        elif words[0] in set(Note):
+            self._notes[key] = Note(words[0])
+            (self._earlier.discard if is_present else self._earlier.add)(key)
 
     def _refusal(self, error: OSError) -> StoreError:
         return StoreError(

@@ -75,7 +75,7 @@ class CgroupRoot:
         wanted = {MEMBERS, *roles}
         shared = self._places[MEMBERS]
         places = {
-            role: str(place / name)
+            role: f"{place}/{name}"
             for role, place in self._places.items()
             if role in wanted or place == shared
         }

@@ -17,7 +17,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any, Final
 
-from croncord.node import rundir
 from croncord.node.forker import Declined, Forker, Meta
 from croncord.node.spawn import is_plain
 
@@ -79,17 +78,9 @@ class Launcher:
             self._code.close()
 
 
-def plan_of(directory: Path) -> tuple[str, ...]:
-    """Return the order in that directory as the compiled shim reads it; empty when it cannot do it.
-
-    Blocks.
-    """
-    order = rundir.read_json(str(directory), rundir.ORDER)
-    if (
-        order is None
-        or (directory / rundir.SECRETS).exists()
-        or not is_plain(order | {"uid": None})
-    ):
+def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:
+    """Return an order as the compiled shim reads it; empty when that cannot do it."""
+    if has_secrets or not is_plain(order | {"uid": None}):
         return ()
     head_bytes = order["log_bytes"]
     if order["on_limit"] != "kill":
@@ -110,10 +101,11 @@ def plan_of(directory: Path) -> tuple[str, ...]:
 
 def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
     """Whether it fits, and has nothing that the other shim has to explain."""
-    if any(not name or "=" in name for name in environment) or any("\0" in field for field in plan):
+    text = "".join(plan)
+    if "" in environment or "=" in "".join(environment) or "\0" in text:
         return False
     try:
-        size = sum(len(field.encode(errors="surrogateescape")) + 1 for field in plan)
+        size = len(text.encode(errors="surrogateescape")) + len(plan)
     except UnicodeEncodeError:
         return False
     return size <= REQUEST_BYTES

@@ -10,6 +10,9 @@ machine's monotonic clock), `files` (the directory whose files are kept, null fo
 `croncord.node.cgroup`).
 """
 
+# Plain paths on the way to a start: pathlib takes longer for them than the kernel for the files.
+# ruff: noqa: PTH101, PTH102, PTH104
+
 import contextlib
 import json
 import os
@@ -100,9 +103,16 @@ def key_of(name: str) -> LogKey | None:
     return LogKey(run_id, int(attempt))
 
 
+class WrittenOrder(NamedTuple):
+    """The directory of an attempt, and the order in it."""
+
+    directory: str
+    order: dict[str, Any]
+
+
 def write_order(
     runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
-) -> Path:
+) -> WrittenOrder:
     """Write everything the shim needs; the directory gets its name when it is complete.
 
     Blocks. Raises StartRefused when this machine cannot run the script, OSError when the disk
@@ -112,19 +122,19 @@ def write_order(
         raise StartRefused(f"limits.cpu_percent cannot be held on this node: {groups.lacking}")
     account = find_account(request.user)
     prepared = prepare_script(request.script)
-    directory = runs / directory_name(request.key)
-    draft = _fresh(runs, request.key)
-    draft.chmod(0o711 if account.is_other else 0o700)
+    name = directory_name(request.key)
+    directory, draft = f"{runs}/{name}", _fresh(runs, request.key)
+    os.chmod(draft, 0o711 if account.is_other else 0o700)
     script = _place_script(draft, directory, account, prepared.content)
-    files = _place_files(draft, script, account, request)
+    files = _place_files(draft, directory, script, account, request)
     environment = _environment(request, account) | files
     home = environment["HOME"]
     order = {
         "run_id": request.key.run_id,
         "attempt": request.key.attempt,
         "prepared_ms": prepared_ms,
-        "argv": [*prepared.command, str(script)],
-        "script": str(script),
+        "argv": [*prepared.command, script],
+        "script": script,
         "script_sha256": prepared.sha256,
         "environment": environment,
         "directory": _working_directory(request.working_directory, home),
@@ -147,22 +157,22 @@ def write_order(
         "not_before": request.not_before,
         "files": files.get("CRONCORD_FILES"),
         "files_bytes": request.files_bytes,
-        "group": groups.places(directory.name, _roles(request)),
+        "group": groups.places(name, _roles(request)),
     }
-    _write(draft / rundir.ORDER, json.dumps(order).encode(), 0o600)
+    _write(f"{draft}/{rundir.ORDER}", json.dumps(order).encode(), 0o600)
     if request.secrets:
         secrets = json.dumps(dict(request.secrets)).encode()
-        _write(draft / rundir.SECRETS, secrets, 0o600)
-    draft.rename(directory)
-    return directory
+        _write(f"{draft}/{rundir.SECRETS}", secrets, 0o600)
+    os.rename(draft, directory)
+    return WrittenOrder(directory, order)
 
 
-def cgroup_path(request: LaunchRequest, groups: CgroupRoot) -> str:
+def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
     """Return the control group that the shim of this order may be born in; empty for none.
 
     When a limit is broken the kernel ends a whole group: then the shim has to be outside.
     """
-    places = groups.places(directory_name(request.key), ())
+    places: dict[str, str] | None = order["group"]
     return places[MEMBERS] if places and not _roles(request) else ""
 
 
@@ -170,7 +180,7 @@ def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: i
     """Write the directory of an attempt that ended without a shim. Blocks. Raises OSError."""
     directory = runs / directory_name(key)
     if not directory.exists():
-        draft = _fresh(runs, key)
+        draft = Path(_fresh(runs, key))
         order = {"run_id": key.run_id, "attempt": key.attempt, "prepared_ms": prepared_ms}
         _write(draft / rundir.ORDER, json.dumps(order).encode(), 0o600)
         rundir.take(str(draft), {})
@@ -227,62 +237,71 @@ def _roles(request: LaunchRequest) -> list[str]:
     return [role for role, limit in wanted.items() if limit is not None]
 
 
-def _fresh(runs: Path, key: LogKey) -> Path:
-    draft = runs / f"{_DRAFT_PREFIX}{directory_name(key)}"
-    if draft.exists():
+def _fresh(runs: Path, key: LogKey) -> str:
+    draft = f"{runs}/{_DRAFT_PREFIX}{directory_name(key)}"
+    try:
+        os.mkdir(draft, 0o700)
+    except FileExistsError:
         shutil.rmtree(draft)
-    draft.mkdir(mode=0o700)
+        os.mkdir(draft, 0o700)
     return draft
 
 
-def _write(path: Path, content: bytes, mode: int) -> None:
+def _write(path: str | Path, content: bytes, mode: int) -> None:
     descriptor = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(content)
+    try:
+        while content:
+            content = content[os.write(descriptor, content) :]
+    finally:
+        os.close(descriptor)
 
 
-def _place_script(draft: Path, directory: Path, account: Account, content: bytes) -> Path:
+def _place_script(draft: str, directory: str, account: Account, content: bytes) -> str:
     """Write the script where its user can read it; returns the path it will have."""
-    _write(draft / rundir.SCRIPT, content, 0o500)
+    written, script = f"{draft}/{rundir.SCRIPT}", f"{directory}/{rundir.SCRIPT}"
+    _write(written, content, 0o500)
     if not account.is_other:
-        return directory / rundir.SCRIPT
-    if _is_open_to_all(draft):
-        os.chown(draft / rundir.SCRIPT, account.uid, account.gid)
-        return directory / rundir.SCRIPT
+        return script
+    if _is_open_to_all(Path(draft)):
+        os.chown(written, account.uid, account.gid)
+        return script
     # The data directory is closed to that user: the bytes that ran stay here, a copy goes there.
-    place = Path(tempfile.mkdtemp(prefix=f"croncord-{directory.name}-"))
+    place = Path(_directory_outside(directory))
     _write(place / rundir.SCRIPT, content, 0o500)
     for path in (place / rundir.SCRIPT, place):
         os.chown(path, account.uid, account.gid)
-    return place / rundir.SCRIPT
+    return str(place / rundir.SCRIPT)
+
+
+def _directory_outside(directory: str) -> str:
+    return tempfile.mkdtemp(prefix=f"croncord-{posixpath.basename(directory)}-")
 
 
 def _place_files(
-    draft: Path, script: Path, account: Account, request: LaunchRequest
+    draft: str, directory: str, script: str, account: Account, request: LaunchRequest
 ) -> dict[str, str]:
     """Make the directories of files; returns the variables that name them."""
     if request.files_bytes is None:
         return {}
-    directory = draft.with_name(directory_name(request.key))
     here = draft
-    if script.parent != directory:
+    if script != f"{directory}/{rundir.SCRIPT}":
         # Not beside the script: where its user may rename things, this program changes no owners.
-        here = directory = Path(tempfile.mkdtemp(prefix=f"croncord-{directory.name}-"))
-        here.chmod(0o711)
-    (here / rundir.FILES).mkdir(mode=0o700)
+        here = directory = _directory_outside(directory)
+        Path(here).chmod(0o711)
+    os.mkdir(f"{here}/{rundir.FILES}", 0o700)
     told = {"CRONCORD_FILES": rundir.FILES}
     if request.upstream_files:
-        shutil.move(request.upstream_files, here / rundir.UPSTREAM)
+        shutil.move(request.upstream_files, Path(here, rundir.UPSTREAM))
         told["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
     if request.given_files:
-        shutil.move(request.given_files, here / rundir.GIVEN)
-        for file in (here / rundir.GIVEN).glob("*/*"):
+        shutil.move(request.given_files, Path(here, rundir.GIVEN))
+        for file in Path(here, rundir.GIVEN).glob("*/*"):
             told[file.parent.name] = str(file.relative_to(here))
     if account.is_other:
         for name in {PurePath(name).parts[0] for name in told.values()}:
-            for path in (*(here / name).rglob("*"), here / name):
+            for path in (*Path(here, name).rglob("*"), Path(here, name)):
                 os.chown(path, account.uid, account.gid)
-    return {variable: str(directory / name) for variable, name in told.items()}
+    return {variable: f"{directory}/{name}" for variable, name in told.items()}
 
 
 def _is_open_to_all(directory: Path) -> bool:

@@ -34,6 +34,9 @@ PROGRESS_MAX: Final = 200
 STOPPED_LOOK_SECONDS: Final = 1.0
 """How often shims are looked after: a script may stop its own."""
 
+BEGINNING_SECONDS: Final = 0.003
+"""So long a script is left alone: the daemon was woken on its processor, and would take that from it."""
+
 _WAKE_SECONDS = 0.2
 
 
@@ -215,6 +218,7 @@ class ProcessRunner:
                 await asyncio.to_thread(order.write_end, self._runs, request.key, result, now_ms)
             except OSError:  # no room even for that: it is told all the same
                 return process_end(request.key, result)
+        await asyncio.sleep(BEGINNING_SECONDS)
         return await supervision.see_through()
 
     def _prepare(
@@ -223,13 +227,14 @@ class ProcessRunner:
         """Write its directory; returns what to ask of the launcher."""
         write = partial(order.write_order, self._runs, request, now_ms, self._groups)
         try:
-            directory = write()
+            written = write()
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-            directory = write()  # a disk that hiccuped once costs no run
+            written = write()  # a disk that hiccuped once costs no run
         supervision.open_spool()
-        return str(directory), order.cgroup_path(request, self._groups), *plan_of(directory)
+        plan = plan_of(written.order, has_secrets=bool(request.secrets))
+        return written.directory, order.cgroup_path(request, written.order), *plan
 
     async def _keep_awake(self) -> None:
         while True:

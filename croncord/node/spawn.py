@@ -51,8 +51,8 @@ def is_plain(order: Mapping[str, Any]) -> bool:
     )
 
 
-WAIT_SECONDS_MAX: Final = 1.5
-"""A shim is made a second ahead at most; more to wait is a clock that differs from its node's."""
+WAIT_SECONDS_MAX: Final = 2.5
+"""A shim is made two seconds ahead at most; more to wait is a clock that differs from its node's."""
 
 
 def boottime() -> float:

@@ -30,8 +30,7 @@ class Spool:
     """
 
     def __init__(self, directory: Path) -> None:
-        path = directory / rundir.SPOOL
-        self._descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
+        self._descriptor = os.open(f"{directory}/{rundir.SPOOL}", os.O_CREAT | os.O_RDWR, 0o600)
         self.result: bytes | None = None
         """Payload of the end frame, once that was read."""
         self.frames: list[Frame] = []

@@ -87,10 +87,10 @@ LATE_SECONDS: Final = 5.0
 """Who is so late with a start, because the machine slept or restarted, asks the cluster first."""
 HEAD_START_SECONDS: Final = 0.4
 """So long before its instant a start is noted and its shim made, which then waits for it."""
-HEAD_STARTS: Final = 80
-"""So many can be made ready in that time; of more, each is begun earlier than the one before it."""
-HEAD_START_EACH_SECONDS: Final = 0.004
-HEAD_START_SECONDS_MAX: Final = 1.0
+CROWD_HEAD_START_SECONDS: Final = 2.0
+"""The same for one of many that are due at once, here or on nodes that may share this machine: as soon as it is claimed."""
+GIVEN_EARLY_SECONDS: Final = 1.5
+"""What got its node earlier than that is one of many: the leader decides such runs sooner."""
 SET_BACK_SECONDS: Final = 10.0
 """Runs are claimed two seconds ahead. More to wait than this means that a clock was set back."""
 
@@ -148,8 +148,6 @@ class Starter:
         self._fetch_given = fetch_given
         self._vault = vault
         self._ended_run = ended_run
-        self._waiting = 0
-        """How many runs wait for their instant."""
 
     def starts_at_once(self, run: Run | None) -> bool:
         """Whether nothing but its claim keeps a run from starting."""
@@ -189,7 +187,9 @@ class Starter:
         self, key: LogKey, job: Job, upstream: Sequence[Run], files: "_FoundFiles"
     ) -> RunResult | None:
         run = self._current(key)
-        if run.kill is None and self._journal.note(key) is not Note.STARTING:
+        note = self._journal.note(key)
+        needs_no_note = note is Note.STARTING or (note is None and was_claimed_along(run))
+        if run.kill is None and not needs_no_note:
             try:
                 await self._journal.write(Note.STARTING, [key])
             except StoreError as error:
@@ -242,7 +242,9 @@ class Starter:
 
     def _instant_of(self, run: Run) -> float:
         """Return when the script may start, on this machine's monotonic clock."""
-        return self._clock.monotonic() + max(0.0, *self._early_seconds(run))
+        # In this order: who loses the processor between the readings is late by that, not early.
+        early_seconds = max(0.0, *self._early_seconds(run))
+        return self._clock.monotonic() + early_seconds
 
     def _early_seconds(self, run: Run) -> tuple[float, float]:
         """Return how long it is until the run is due, by the leader's time and by this machine's."""
@@ -254,17 +256,6 @@ class Starter:
 
         Raises _NotStarted.
         """
-        further = max(0, self._waiting - HEAD_STARTS)
-        head_start_seconds = min(
-            HEAD_START_SECONDS + further * HEAD_START_EACH_SECONDS, HEAD_START_SECONDS_MAX
-        )
-        self._waiting += 1
-        try:
-            return await self._wait_until(key, head_start_seconds)
-        finally:
-            self._waiting -= 1
-
-    async def _wait_until(self, key: LogKey, head_start_seconds: float) -> Run:
         is_confirmed = False
         while True:
             run = self._current(key)
@@ -277,7 +268,7 @@ class Starter:
                 behind_seconds = by_machine - by_leader
                 raise _NotStarted(f"its node's clock is {behind_seconds:.0f} s behind the leader's")
             # To the millisecond: clocks are not exact enough for steps much shorter.
-            wait_seconds = round(max(by_leader, by_machine) - head_start_seconds, 3)
+            wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
             if wait_seconds > 0:
                 # In short steps: the clock or its offset may be corrected meanwhile.
                 await self._clock.sleep(min(wait_seconds, _LOOK_SECONDS))
@@ -307,6 +298,19 @@ class Starter:
 
     def _ended(self, key: LogKey, state: RunState, reason: Reason, detail: str) -> RunResult:
         return unstarted(key, state, reason, self._leader_now(), detail)
+
+
+def was_claimed_along(run: Run) -> bool:
+    """Whether a run that was due got its node and was claimed in one breath: it starts without a note."""
+    return run.claimed_at is not None and run.due_at <= run.claimed_at == run.assigned_at
+
+
+def head_start_seconds(run: Run) -> float:
+    """Return how long before its instant a run is made ready."""
+    # Not from `due_at`: a jitter or a delay moves that, and such a run is due alone.
+    given_ahead = run.nominal_time - (run.assigned_at or run.nominal_time)
+    is_one_of_many = given_ahead.total_seconds() > GIVEN_EARLY_SECONDS
+    return CROWD_HEAD_START_SECONDS if is_one_of_many else HEAD_START_SECONDS
 
 
 def _request(run: Run, job: Job, node: str, upstream: Iterable[Run]) -> LaunchRequest:

@@ -1,13 +1,12 @@
 """The thread that drives the engine, and the crossing between it and the event loop."""
 
 import asyncio
-import contextlib
 import logging
-import os
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +15,7 @@ from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 
 from croncord.errors import CronCordError, StoreError
 from croncord.metrics import Family
+from croncord.raft.bell import Bell
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import founding_entry, voter
 from croncord.raft.engine.proposals import Proposal, Sequel
@@ -37,6 +37,9 @@ _log = logging.getLogger(__name__)
 
 _WAIT_SECONDS: Final = 0.05
 _SNAPSHOT_ASK_SECONDS: Final = 0.5
+_ANSWERS_WITHIN: Final = 3
+"""Heartbeats. Who has not answered for longer may be dead."""
+_watched = attrgetter("role", "leader", "term", "has_quorum", "members", "is_expelled")
 
 
 class Handed(msgspec.Struct, frozen=True):
@@ -62,6 +65,7 @@ class _Known(msgspec.Struct, frozen=True):
     is_settled: bool = False
     is_expelled: bool = False
     rolled_back: bool = False
+    own_term: int = 0
 
 
 class EngineThread:
@@ -99,8 +103,7 @@ class EngineThread:
         self._thread: threading.Thread | None = None
         self._stopping = False
         self._stopped = threading.Event()
-        self._woken = False
-        self._wake_read, self._wake_write = -1, -1
+        self._bell: Bell | None = None
         self._quiet_index = 0
         self._topology = -1
         self.restored_index = 0
@@ -172,10 +175,10 @@ class EngineThread:
             self._transport.addNode(node)
         engine.addOnTickCallback(self._transport.on_tick)
         engine.addOnTickCallback(self._publish)
-        self._wake_read, self._wake_write = os.pipe()
-        os.set_blocking(self._wake_read, False)
-        os.set_blocking(self._wake_write, False)
-        self._transport.poller.subscribe(self._wake_read, self._on_wake, EVENTS.READ)
+        self._bell = bell = Bell()
+        self._transport.poller.subscribe(
+            bell.fileno(), lambda _descriptor, _events: bell.silence(), EVENTS.READ
+        )
         self.recovered_index = engine.commit_index
         self._began_at = engine.now()
         self._engine = engine
@@ -229,9 +232,9 @@ class EngineThread:
         except Exception:  # noqa: BLE001 - the fallback is named below
             # The journal refused its last sync; what it lost was never acknowledged.
             _log.exception("the journal could not be closed cleanly")
-        self._transport.poller.unsubscribe(self._wake_read)
-        os.close(self._wake_read)
-        os.close(self._wake_write)
+        if self._bell is not None:
+            self._transport.poller.unsubscribe(self._bell.fileno())
+            self._bell.close()
 
     def halt(self) -> None:
         """Stop soon, without waiting."""
@@ -270,14 +273,8 @@ class EngineThread:
     # -- from the loop -----------------------------------------------------------------------
 
     def _wake(self) -> None:
-        if not self._woken and self._thread is not None:
-            self._woken = True
-            with contextlib.suppress(OSError):  # full: it is awake anyway; closed: it has ended
-                os.write(self._wake_write, b"w")
-
-    def _on_wake(self, descriptor: int, _events: int) -> None:
-        self._woken = False
-        os.read(descriptor, 4096)
+        if self._bell is not None:
+            self._bell.ring()
 
     def _post(self, call: Callable[[Engine], object]) -> None:
         self._posted.append(call)
@@ -301,6 +298,22 @@ class EngineThread:
             [] if self._engine is None else self._engine.log.entries[-1:]
         )  # its thread may clear it
         return all(entry[1] < index for entry in end)
+
+    def own_term(self, applied_index: int) -> int:
+        """Return the term in which the state as of that index is enough to decide from, else 0."""
+        engine, known = self._engine, self._known
+        if engine is None or not known.has_quorum or engine.commit_index > applied_index:
+            return 0
+        return known.own_term
+
+    def answering(self) -> frozenset[str]:
+        """As leader, return the members that answered within the last few heartbeats, and this one."""
+        engine = self._engine
+        if engine is None or engine.role != LEADER:
+            return frozenset()
+        since = engine.now() - _ANSWERS_WITHIN * self._settings.heartbeat_seconds
+        heard = engine.last_response.copy().items()  # its thread may change it
+        return frozenset({self._name, *(node.id for node, at in heard if at > since)})
 
     def forget(self, proposal: Proposal) -> None:
         """Stop repeating a proposal that nobody waits for any more."""
@@ -405,16 +418,16 @@ class EngineThread:
     # -- engine.machine.Machine, on the engine's thread --------------------------------------
 
     def committed(self, index: int, term: int, entry: bytes) -> None:  # noqa: ARG002 - Machine
-        """Hand an agreed entry to the loop."""
-        self._hand(Handed(index, entry))
+        """Hand an agreed entry to the loop, which is woken at the end of the tick."""
+        self._handed.append(Handed(index, entry))
 
     def restored(self, index: int, state: Restored) -> None:
         """Hand a restored state to the loop."""
         self.restored_index = index
-        self._hand(Handed(index, restored=state))
+        self._handed.append(Handed(index, restored=state))
+        self._wake_loop()
 
-    def _hand(self, item: Handed) -> None:
-        self._handed.append(item)
+    def _wake_loop(self) -> None:
         if not self._drain_scheduled:
             self._drain_scheduled = True
             self._loop.call_soon_threadsafe(self._drain)
@@ -473,13 +486,11 @@ class EngineThread:
             engine.is_founded() or self._name not in members,
             engine.expelled,
             engine.rolled_back,
+            engine.own_term(),
         )
         self._known = known
         if engine.applied_index != self._quiet_index:
             self._quiet_index = engine.applied_index
-            if not self._drain_scheduled:
-                self._drain_scheduled = True
-                self._loop.call_soon_threadsafe(self._drain)
-        watched = ("role", "leader", "term", "has_quorum", "members", "is_expelled")
-        if any(getattr(before, field) != getattr(known, field) for field in watched):
+            self._wake_loop()
+        if _watched(before) != _watched(known):
             self._loop.call_soon_threadsafe(self._notify)

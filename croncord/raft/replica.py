@@ -9,12 +9,20 @@ import asyncio
 import contextlib
 import logging
 import os
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from croncord.domain.model import NodeRole
-from croncord.errors import ConfigError, CronCordError, NoLeader, NotReady, OutcomeUnknown
+from croncord.errors import (
+    ConfigError,
+    CronCordError,
+    LeaderChanged,
+    NoLeader,
+    NotReady,
+    OutcomeUnknown,
+)
 from croncord.metrics import Family
 from croncord.raft.applier import Applier
 from croncord.raft.engine.proposals import Proposal, Sequel
@@ -98,6 +106,7 @@ class RaftReplica:
         self._failure: CronCordError | None = None
         self._status_listeners: list[StatusListener] = []
         self._what_follows: WhatFollows = nothing_follows
+        self._looking: set[asyncio.Future[None]] = set()
         self._snapshot_index = 0
         self._snapshot_bytes = 0
         self._announced: tuple[int, str] | None = None
@@ -167,21 +176,30 @@ class RaftReplica:
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
+        own_term: int = 0,
     ) -> Outcome:
         """Have the command agreed and applied, also on this node, and return its outcome.
 
         The same `request_id` (16 bytes) is applied once, however often it is proposed, and gives
         the first outcome.
-        Raises NeedsUpgrade when the cluster's level does not know what the command holds, NoLeader when it surely was not sent, OutcomeUnknown when it may yet be applied.
+        Raises NeedsUpgrade when the cluster's level does not know what the command holds, LeaderChanged when
+        it was not agreed in `own_term` and never will be, NoLeader when it surely was not sent,
+        OutcomeUnknown when it may yet be applied.
         """
         self._check_running()
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         entry = seal(request_id, encode_command(command))
-        proposal = Proposal(request_id, entry, self._sequel_of(command))
-        future = self._applier.expect(request_id)
+        loop, future = asyncio.get_running_loop(), self._applier.expect(request_id)
+        proposal = Proposal(
+            request_id,
+            entry,
+            self._sequel_of(command),
+            term=own_term,
+            drop=lambda: loop.call_soon_threadsafe(self._look_after_dropped, future),
+        )
         self._engine.submit(proposal)
-        timer = asyncio.get_running_loop().call_later(timeout_seconds, _time_out, future)
+        timer = loop.call_later(timeout_seconds, _time_out, future)
         try:
             return await future
         except TimeoutError:
@@ -195,6 +213,22 @@ class RaftReplica:
             timer.cancel()
             self._applier.forget(request_id)
             self._engine.forget(proposal)
+
+    def _look_after_dropped(self, future: asyncio.Future[Outcome]) -> None:
+        """Wait until all is applied that an earlier term left: then it is there or never will be."""
+        looking = asyncio.ensure_future(self.barrier())
+        self._looking.add(looking)
+
+        def tell(_: object) -> None:
+            self._looking.discard(looking)
+            if not looking.cancelled() and looking.exception() is None and not future.done():
+                future.set_exception(LeaderChanged("Another node leads since this was asked for"))
+
+        looking.add_done_callback(tell)
+
+    def own_term(self) -> int:
+        """Return the term that this node leads in if its state is enough to decide from, else 0."""
+        return self._engine.own_term(self._applier.applied_index) if self._failure is None else 0
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:
         """Wait until this node has applied all that was committed when this was called.
@@ -230,6 +264,10 @@ class RaftReplica:
     def agree_along(self, what_follows: WhatFollows) -> None:
         """Have what follows from a request for a run agreed together with it."""
         self._what_follows = what_follows
+
+    def answering(self) -> frozenset[str]:
+        """As leader, return the members that answered just now, this node included."""
+        return self._engine.answering()
 
     def on_status_change(self, listener: StatusListener) -> Callable[[], None]:
         """Call the listener when role, leader, term or quorum change; returns how to stop."""
@@ -285,10 +323,9 @@ class RaftReplica:
         own = self._applier.applied_index + 1
         if not isinstance(command, TriggerRun) or not self._engine.is_free(own):
             return None
-        following = self._what_follows(command)
-        if following is None:
-            return None
-        return Sequel(seal(os.urandom(REQUEST_ID_BYTES), encode_command(following)), own + 1)
+        following = [encode_command(each) for each in self._what_follows(command)]
+        entries = tuple(seal(os.urandom(REQUEST_ID_BYTES), each) for each in following)
+        return Sequel(entries, own + 1) if entries else None
 
     # -- from the engine ---------------------------------------------------------------------
 
@@ -298,8 +335,7 @@ class RaftReplica:
 
     def _drain(self) -> None:
         """Apply what the engine has committed, for a slice of time."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + APPLY_SECONDS
+        deadline = time.monotonic() + APPLY_SECONDS
         try:
             for item in self._engine.handed():
                 if item.restored is not None:
@@ -308,7 +344,7 @@ class RaftReplica:
                 else:
                     self._applier.apply(item.index, item.entry)
                     self._snapshot_bytes += len(item.entry)
-                if loop.time() > deadline:
+                if time.monotonic() > deadline:
                     self._engine.drain_later()
                     break
         except CronCordError as error:
@@ -316,7 +352,7 @@ class RaftReplica:
             return
         self._applier.advance(max(self._applier.applied_index, self._engine.quiet_index()))
         self._snapshot_when_due()
-        self._announce_digest(loop.time())
+        self._announce_digest(time.monotonic())
         self._tell_who_is_in()
 
     def _tell_who_is_in(self) -> None:

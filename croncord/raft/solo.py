@@ -127,6 +127,7 @@ class SoloReplica:
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
+        own_term: int = 0,  # noqa: ARG002 - the port's
     ) -> Outcome:
         """Apply the command once it is durable, and return its outcome.
 
@@ -212,6 +213,10 @@ class SoloReplica:
             )
             store.write(meta, self._applier.capture())
 
+    def own_term(self) -> int:
+        """Return the term of this life: nobody else ever leads."""
+        return self._log.term if self._running and self._writer is None else 0
+
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:  # noqa: ARG002 - the port's
         """Wait for what is being written: everything confirmed is applied already."""
         if self._writer is not None:
@@ -227,6 +232,10 @@ class SoloReplica:
 
     def agree_along(self, what_follows: WhatFollows) -> None:
         """Do nothing: a round costs little here."""
+
+    def answering(self) -> frozenset[str]:
+        """Return this node."""
+        return frozenset({self._name})
 
     def on_status_change(self, listener: StatusListener) -> Callable[[], None]:
         """Call the listener when this node has started; returns how to stop that."""

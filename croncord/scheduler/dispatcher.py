@@ -10,6 +10,8 @@ import logging
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
+import msgspec
+
 from croncord.cluster_clock import ClusterClock
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports
@@ -17,7 +19,7 @@ from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.clock_commands import RescheduleJobs
 from croncord.state.command import LeaderCommand
-from croncord.state.commands import AnyCommand, AssignRuns, TriggerRun
+from croncord.state.commands import AnyCommand, TriggerRun
 from croncord.state.port import Replica, ReplicaStatus, nothing_follows
 from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
@@ -135,12 +137,14 @@ class Dispatcher:
             knows_time=self._clock.is_settled,
         )
 
-    def _assign_along(self, asked: TriggerRun) -> AssignRuns | None:
+    def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:
         """Give a run its node in the same breath in which it is agreed."""
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
-            return None
-        return assign_along(self._replica.state, asked, self._facts(status), self._limits)
+            return ()
+        answering = self._replica.answering()
+        facts = msgspec.structs.replace(self._facts(status), answering=answering)
+        return assign_along(self._replica.state, asked, facts, self._limits)
 
     async def _hear_others(self) -> None:
         """Wait a moment for reports: the old leader may be dead, and is not to get the first runs."""

@@ -7,6 +7,7 @@ Ticks are decided in `croncord.scheduler.ticks`; runs that wait in
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from typing import Final
 
 import msgspec
 
@@ -21,6 +22,8 @@ from croncord.state.commands import (
     AnyCommand,
     Assignment,
     AssignRuns,
+    Claim,
+    ClaimRuns,
     DecideTicks,
     MarkNodes,
     TriggerRun,
@@ -28,6 +31,13 @@ from croncord.state.commands import (
 from croncord.state.state import ClusterState
 
 __all__ = ["Plan", "PlannerInput", "PlannerTimeouts", "assign_along", "plan"]
+
+
+CROWD: Final = 80
+"""So many runs are agreed, claimed and made ready within the usual time."""
+CROWD_EARLIER_SECONDS: Final = 1.0
+"""Nodes claim two seconds ahead at the earliest."""
+CROWD_LOOK_SECONDS: Final = 3.0
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,7 +70,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             placer,
             locks,
             lateness=lateness,
-            horizon=timedelta(seconds=limits.horizon_seconds),
+            horizon=_horizon(state, placer, facts.now, limits),
             limit=limits.batch,
         )
         if due.jobs:
@@ -69,24 +79,45 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     return Plan(commands=tuple(commands), wake_at=min(at for at in wakes if at is not None))
 
 
+def _horizon(
+    state: ClusterState, placer: Placer, now: datetime, limits: PlannerTimeouts
+) -> timedelta:
+    """Return how far ahead to decide: earlier if much is due soon, for agreeing on it takes time."""
+    soon, _ = state.due_jobs(now + timedelta(seconds=CROWD_LOOK_SECONDS), CROWD + 1)
+    runs = sum(len(placer.matching(job)) if job.spec.target.every_node else 1 for job in soon)
+    earlier_seconds = CROWD_EARLIER_SECONDS if runs > CROWD else 0
+    return timedelta(seconds=limits.horizon_seconds + earlier_seconds)
+
+
 def assign_along(
     state: ClusterState, asked: TriggerRun, facts: PlannerInput, limits: PlannerTimeouts
-) -> AssignRuns | None:
-    """Give a run that is about to be agreed its node, if it will have to wait for nothing else."""
+) -> tuple[AnyCommand, ...]:
+    """Give a run that is about to be agreed its node, if it will have to wait for nothing else.
+
+    For a node that answered just now it is claimed too. Should that die before it starts the script, the run is
+    lost, as if it had died during the script.
+    """
     job = state.jobs.get(asked.job_id)
     if job is None or state.run(asked.run_id) is not None or asked.run_at is not None:
-        return None
+        return ()
     spec = job.spec
     has_company = spec.overlap != "allow" and state.runs_of_job(job.id)
     is_for_each_node = spec.target.every_node and not asked.node
     if has_company or is_for_each_node or spec.locks or spec.approver != "none":
-        return None
+        return ()
     placer = _placer(state, facts, _silent(facts, limits))
     placed = placer.place(job, asked.run_id, target=asked.node)
     if not isinstance(placed, Placed):
-        return None
-    given = Assignment(run_id=asked.run_id, attempt=1, node=placed.node, replicas=placed.replicas)
-    return AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(given,))
+        return ()
+    node, run_id = placed.node, asked.run_id
+    given = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
+    order = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(given,))
+    # One that was taken for lost may still run: its node knows, and would wait for it.
+    is_sure = spec.overlap == "allow" or all(run.job_id != job.id for run in state.lost.values())
+    if state.level < 3 or node not in facts.answering or not is_sure:
+        return (order,)
+    claims = (Claim(run_id=run_id, attempt=1),)
+    return order, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
 
 
 def _silent(facts: PlannerInput, limits: PlannerTimeouts) -> frozenset[str]:

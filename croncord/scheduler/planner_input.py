@@ -41,6 +41,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """Nodes that take no new runs, and what they are short of."""
     holding_cpu: frozenset[str] = frozenset()
     """Nodes that can hold runs to `limits.cpu_percent`, as far as they have reported."""
+    answering: frozenset[str] = frozenset()
+    """Members that answered just now."""
     members_of_workers: Mapping[str, str] = {}
     """The members that workers are connected to."""
     led_since: datetime | None = None

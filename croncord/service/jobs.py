@@ -43,7 +43,7 @@ from croncord.service.paging import page, page_in_order
 from croncord.service.placing import placement
 from croncord.service.run_values import pattern_errors, run_values
 from croncord.service.runs import RunService
-from croncord.service.state_client import StateClient
+from croncord.service.state_client import StateClient, again_if_deposed
 from croncord.service.views import JobStates, Json, Rows, count_states, job_json, spec_json
 from croncord.state.commands import DeleteJob, PauseJob, PutJob, TriggerRun
 from croncord.state.state import VERSIONS_KEPT, ClusterState
@@ -263,6 +263,7 @@ class JobService:
         """Launch the job's ticks again."""
         return await self._set_paused(caller, ref, paused=False)
 
+    @again_if_deposed
     async def run(
         self,
         caller: Caller,
@@ -285,7 +286,7 @@ class JobService:
         parameters that ask for one; of the run `like` those count for which there is no other.
         An every-node job gets a run per matching node; the first is returned.
         """
-        agreed = await self._state_client.read()
+        agreed = await self._state_client.read(for_change=True)
         job = find_job(agreed, caller, ref, "run")
         require_variables(caller, job, environment or {})
         errors = list(environment_errors(environment or {}))

@@ -5,12 +5,14 @@ from this node's own copy, and `own_copy_was_read` tells the door so that it can
 one command; a refusal becomes an exception.
 """
 
+import functools
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, ParamSpec, TypeVar
 
 import msgspec
 
@@ -21,6 +23,7 @@ from croncord.errors import (
     FieldError,
     Forbidden,
     Invalid,
+    LeaderChanged,
     Malformed,
     NoLeader,
     NotFound,
@@ -31,6 +34,9 @@ from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_comman
 from croncord.state.envelope import REQUEST_ID_BYTES
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState, Refusal
+
+_Given = ParamSpec("_Given")
+_Made = TypeVar("_Made")
 
 BARRIER_SECONDS = 3.0
 BEHIND_SECONDS = 5.0
@@ -74,6 +80,10 @@ class RepeatableRequest:
         text = f"{self._identity}\x00{self._changes}"
         return hashlib.blake2b(text.encode(errors="replace"), digest_size=REQUEST_ID_BYTES).digest()
 
+    def give_back(self) -> None:
+        """Have the last id given out again: its change was not made and never will be."""
+        self._changes -= 1
+
 
 repeatable: ContextVar[RepeatableRequest | None] = ContextVar("repeatable", default=None)
 """Set by a door for a request that came with an idempotency key."""
@@ -85,6 +95,9 @@ _own_read: ContextVar[tuple[Callable[[], None] | None, datetime] | None] = Conte
     "own_read", default=None
 )
 """The check of the request that read last in this task, and since when what it read is up to date."""
+
+_own_term: ContextVar[int] = ContextVar("own_term", default=0)
+"""Set while a leader makes a change from its own copy: the change counts in that term only."""
 
 caller_address: ContextVar[str] = ContextVar("caller_address", default="")
 """Set by a door: where the request came from on whose behalf things are changed."""
@@ -111,9 +124,15 @@ class StateClient:
         status = self.replica.status()
         return status.leader if status.has_quorum or status.leader != status.name else None
 
-    async def read(self, *, stale: bool = False) -> ClusterState:
-        """Return the state to answer from: up to date, or the own copy when nothing leads."""
-        if not stale:
+    async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
+        """Return the state to answer from: up to date, or the own copy when nothing leads.
+
+        With `for_change`, in what is marked `again_if_deposed`, a leader does not ask the others whether it
+        still leads: the change tells.
+        """
+        if for_change:
+            _own_term.set(self.replica.own_term())
+        if not stale and not (for_change and _own_term.get()):
             asked_at = self.clock.now()
             try:
                 await self.replica.barrier(timeout_seconds=BARRIER_SECONDS)
@@ -142,17 +161,25 @@ class StateClient:
         """
         give_up_at = self.clock.monotonic() + BEHIND_SECONDS
         request = None if draws_secret else repeatable.get()
+        own_term = _own_term.get()
         while True:
             if caller_check.get() is not None:
-                if not self._has_just_read():
+                still_leads = own_term and self.replica.own_term() == own_term
+                if not (still_leads or self._has_just_read()):
                     await self.replica.barrier()
                 _check_caller()
             command = msgspec.structs.replace(build(self.now()), address=caller_address.get())
             if len(encode_command(command)) > COMMAND_BYTES_MAX:
                 raise Invalid([FieldError("", "the whole is too large")])
-            outcome = await self.replica.propose(
-                command, request_id=None if request is None else request.next_id()
-            )
+            request_id = None if request is None else request.next_id()
+            try:
+                outcome = await self.replica.propose(
+                    command, request_id=request_id, own_term=own_term
+                )
+            except LeaderChanged:
+                if request is not None:
+                    request.give_back()
+                raise
             refusal = outcome.refusal
             if refusal is None:
                 return outcome.value
@@ -165,6 +192,24 @@ class StateClient:
         # By the time that goes on while a machine sleeps.
         is_fresh = timedelta() <= self.clock.now() - asked_at < _FRESH
         return check is caller_check.get() and is_fresh
+
+
+def again_if_deposed(
+    change: Callable[_Given, Awaitable[_Made]],
+) -> Callable[_Given, Awaitable[_Made]]:
+    """Have a change that reads `for_change` made anew, once, when this node did not lead any more."""
+
+    @functools.wraps(change)
+    async def made(*args: _Given.args, **fields: _Given.kwargs) -> _Made:
+        outside = _own_term.set(0)
+        try:
+            with suppress(LeaderChanged):
+                return await change(*args, **fields)
+            return await change(*args, **fields)
+        finally:
+            _own_term.reset(outside)  # a connection's next request is in the same context
+
+    return made
 
 
 def _check_caller() -> None:

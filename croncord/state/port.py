@@ -4,7 +4,7 @@ Everything here is called on the event loop's thread. `ClusterState` changes onl
 between awaits, so a function that does not await sees one consistent state.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol
 
 import msgspec
@@ -67,12 +67,13 @@ AppliedListener = Callable[[int, AnyCommand, Outcome], None]
 """Called after each applied command, in order, with its index, the command and its outcome."""
 
 
-WhatFollows = Callable[[TriggerRun], AnyCommand | None]
-"""Says what the leader would propose as soon as a run that somebody asks for was agreed."""
+WhatFollows = Callable[[TriggerRun], Sequence[AnyCommand]]
+"""Says what would be proposed as soon as a run that somebody asks for was agreed."""
 
 
-def nothing_follows(_asked: TriggerRun) -> None:
+def nothing_follows(_asked: TriggerRun) -> Sequence[AnyCommand]:
     """Leave all that follows for later."""
+    return ()
 
 
 async def nothing_to_wait_for() -> None:
@@ -118,6 +119,23 @@ class AgreedState(Protocol):
 class Replica(AgreedState, Protocol):
     """A member's copy of all that is agreed."""
 
+    def own_term(self) -> int:
+        """Return the term that this node leads in if its state is enough to decide from, else 0.
+
+        What is decided so must be proposed with that `own_term`: then it is agreed only while this node
+        still leads. That spares the question to the others whether it does.
+        """
+
+    async def propose(
+        self,
+        command: AnyCommand,
+        *,
+        timeout_seconds: float = 5.0,
+        request_id: bytes | None = None,
+        own_term: int = 0,
+    ) -> Outcome:
+        """Do as `AgreedState` says. Raises LeaderChanged when it was not agreed in that term and never will be."""
+
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
         """Call the listener for each applied command from now on; returns how to stop that."""
 
@@ -133,6 +151,9 @@ class Replica(AgreedState, Protocol):
         It is asked on the leader, with the state that the request will change. Should another change come
         before the request, what follows is left out.
         """
+
+    def answering(self) -> frozenset[str]:
+        """As leader, return the members that answered just now, this node included."""
 
     def on_status_change(self, listener: Callable[[ReplicaStatus], None]) -> Callable[[], None]:
         """Call the listener when role, leader, term or quorum change; returns how to stop that."""

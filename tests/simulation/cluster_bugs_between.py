@@ -3,6 +3,7 @@
 import asyncio
 
 from cluster_bugs import Patch, bug, handle
+from cluster_machine import SimulatedJournal
 from cluster_raft import Member
 from msgspec import structs
 
@@ -145,6 +146,12 @@ def notes_of_an_old_disk_are_believed(patch: Patch) -> None:
     """A machine that was restored from a snapshot goes on where that was taken."""
     status = Member.status
     patch(Member, "status", lambda self: structs.replace(status(self), rolled_back=False))
+
+
+@bug("double")
+def what_left_no_trace_before_a_power_cut_never_began(patch: Patch) -> None:
+    """A run that started without a note, and whose directory was not on the disk yet, starts again."""
+    patch(SimulatedJournal, "is_whole", True)
 
 
 @bug("unkilled")

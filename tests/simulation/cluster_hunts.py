@@ -118,6 +118,12 @@ HUNTS: Mapping[str, Hunt] = {
         },
         {"trigger": 1},
     ),
+    "what_left_no_trace_before_a_power_cut_never_began": Hunt(
+        frozenset({"crash"}),
+        {**_OFTEN, "script": ("play 20.0 0 0",), "overlap": ("allow",)},
+        {"trigger": 1},
+        people_pause_seconds=0.5,
+    ),
     "who_comes_back_late_is_not_heard": Hunt(
         frozenset({"alone"}),
         {

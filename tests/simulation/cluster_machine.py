@@ -12,7 +12,11 @@ from datetime import datetime, timedelta
 
 from croncord.domain.run import LogInfo
 from croncord.errors import Conflict, NotFound, StoreError
+from croncord.node.agent_journal import Note
 from croncord.ports import LaunchRequest, LogKey, ProcessEnd
+
+UNFLUSHED_SECONDS = 5.0
+"""So long the directory of a run is in memory only."""
 
 
 @dataclass
@@ -73,6 +77,7 @@ class Machine:
         """What the agent's journal holds on disk."""
         self.noted_in: dict[LogKey, str] = {}
         """Which boot each note was made in."""
+        self.has_whole_notes = False
         self._starts = 1
 
     @property
@@ -150,8 +155,12 @@ class Machine:
         """Everything on the machine stops at once; it starts anew."""
         self._starts += 1
         self.take_orders()
-        for part in self.parts.values():
+        self.has_whole_notes = False
+        for key, part in list(self.parts.items()):
             self._finish(part, "lost", "power")
+            if part.witness and self._world.time - part.witness.began < UNFLUSHED_SECONDS:
+                part.witness.is_forgotten = True
+                del self.parts[key]
 
     def wipe(self) -> None:
         """A new disk."""
@@ -242,6 +251,14 @@ class SimulatedJournal:
         self._notes = dict(machine.notes)
         self._forgotten: set[LogKey] = set()
         self.broken = False
+
+    @property
+    def is_whole(self) -> bool:
+        return self._machine.has_whole_notes
+
+    async def make_whole(self, unknown: Sequence[LogKey]) -> None:
+        await self.write(Note.UNKNOWN, unknown)
+        self._machine.has_whole_notes = True
 
     def note(self, key: LogKey) -> str | None:
         return self._notes.get(key)

@@ -19,7 +19,7 @@ from croncord.state.commands import encode_command
 from croncord.state.envelope import seal
 from croncord.state.image import decode_image
 from croncord.state.port import AppliedListener, ReplicaStatus, WhatFollows, nothing_follows
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState
 
 HEARTBEAT_SECONDS = 0.3
 ELECTION_SECONDS = (0.9, 1.6)
@@ -103,7 +103,16 @@ class Member:
     def agree_along(self, what_follows: WhatFollows) -> None:
         self._what_follows = what_follows
 
-    async def propose(self, command, *, timeout_seconds=5.0, request_id=None) -> Outcome:
+    def answering(self) -> frozenset[str]:
+        since = self._loop.time() - 3 * HEARTBEAT_SECONDS
+        heard = {name for name, at in self._acked_at.items() if at > since}
+        return frozenset({self.name, *heard}) if self._role == "leader" else frozenset()
+
+    def own_term(self) -> int:
+        return 0  # it asks the others each time; the consensus simulation decides from a leader's own copy
+
+    async def propose(self, command, *, timeout_seconds=5.0, request_id=None, own_term=0):
+        assert not own_term
         request_id = self._rng.randbytes(16) if request_id is None else request_id
         proposal = Proposal(seal(request_id, encode_command(command)))
         future = self._applier.expect(request_id)
@@ -157,8 +166,8 @@ class Member:
 
     def _append_command(self, entry: bytes) -> None:
         is_next = self._applier.applied_index == self.disk.last
-        following = sequel_of(entry, self._what_follows) if is_next else None
-        for each in filter(None, (entry, following)):
+        following = sequel_of(entry, self._what_follows) if is_next else ()
+        for each in (entry, *following):
             self._append(Entry(self.disk.term, "command", each))
 
     def has_settled_members(self) -> bool:
@@ -236,7 +245,7 @@ class Member:
         last = (self.disk.term_at(self.disk.last), self.disk.last)
         for name in self.disk.members():
             if name != self.name:
-                self._send(name, "vote?", self.disk.term, last, forced)
+                self._send(name, "vote_request", self.disk.term, last, forced)
         self._count_votes()
         self._tell_status()
 
@@ -370,17 +379,7 @@ class Member:
         self._network.send(self.name, to, what, content)
 
     def receive(self, sender: str, what: str, content) -> None:
-        {
-            "vote?": self._on_vote_request,
-            "vote": self._on_vote,
-            "append": self._on_append,
-            "appended": self._on_appended,
-            "snapshot": self._on_snapshot,
-            "propose": self._on_propose,
-            "read": self._on_read,
-            "index": self._on_index,
-            "campaign": self._on_campaign,
-        }[what](sender, *content)
+        getattr(self, f"_on_{what}")(sender, *content)
 
     def _on_vote_request(self, sender, term, last, forced) -> None:
         hears_a_leader = self._loop.time() - self._heard_at < ELECTION_SECONDS[0]

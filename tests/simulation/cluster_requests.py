@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+from collections.abc import Iterator
 
 from croncord.state.commands import TriggerRun, decode_command, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal, unseal
@@ -19,12 +20,10 @@ def answer(future: asyncio.Future[int], index: int) -> None:
         future.set_result(index)
 
 
-def sequel_of(entry: bytes, what_follows: WhatFollows) -> bytes | None:
-    """Return the entry that a leader puts behind that one in the same breath."""
-    request_id, body = unseal(entry)
+def sequel_of(entry: bytes, what_follows: WhatFollows) -> Iterator[bytes]:
+    """Yield the entries that a leader puts behind that one in the same breath."""
+    own_id, body = unseal(entry)
     command = decode_command(body)
-    following = what_follows(command) if isinstance(command, TriggerRun) else None
-    if following is None:
-        return None
-    own_id = hashlib.blake2b(request_id, digest_size=REQUEST_ID_BYTES).digest()
-    return seal(own_id, encode_command(following))
+    for following in what_follows(command) if isinstance(command, TriggerRun) else ():
+        own_id = hashlib.blake2b(own_id, digest_size=REQUEST_ID_BYTES).digest()
+        yield seal(own_id, encode_command(following))

@@ -59,6 +59,11 @@ class Violation(AssertionError):
     """A promise of consensus was broken."""
 
 
+def _peer(name):
+    """Return another node as a connection names it: with its address."""
+    return voter(name, f"{name}:1")
+
+
 class SimPoller:
     def poll(self, timeout):
         pass
@@ -147,6 +152,8 @@ class SimNode:
         self.index = index
         if self._requests.note(request):
             self.ops.append(command.decode())
+            if command.decode() in self.world.blind:
+                raise Violation(f"{command.decode()} was decided from an old copy, and agreed")
             if self.mine.pop(request, None) is not None:
                 self.world.acknowledged.add(command.decode())
 
@@ -168,10 +175,10 @@ class SimNode:
         requests, ops = self._requests.copy(), list(self.ops)
         return self.engine.take_snapshot(self.engine.applied_index, lambda: [requests, ops])
 
-    def propose(self, command):
+    def propose(self, command, own_term=0):
         request = self.world.rng.randbytes(16)
         self.mine[request] = command
-        self.engine.submit(Proposal(request, seal(request, command.encode())))
+        self.engine.submit(Proposal(request, seal(request, command.encode()), term=own_term))
 
 
 class World(Faults):
@@ -195,6 +202,8 @@ class World(Faults):
         self.links = set()
         self.blocked = set()
         self.committed, self.acknowledged = {}, set()
+        self.blind = set()
+        """Commands that a deposed leader decided without what was acknowledged elsewhere."""
         self.leaders = {}
         self.trace = []
         self._commands = itertools.count(1)
@@ -231,7 +240,7 @@ class World(Faults):
         self.links.add(pair)
         self.queues[a, b], self.queues[b, a] = [], []
         for here, there in ((a, b), (b, a)):
-            self.nodes[here].transport._onNodeConnected(Node(there, address=f"{there}:1"))
+            self.nodes[here].transport._onNodeConnected(_peer(there))
         for here, there in ((a, b), (b, a)):
             self.dismiss(here, there)
 
@@ -255,7 +264,7 @@ class World(Faults):
         for here, there in ((a, b), (b, a)):
             self.queues.pop((here, there), None)
             if here in self.nodes:
-                self.nodes[here].transport._onNodeDisconnected(Node(there))
+                self.nodes[here].transport._onNodeDisconnected(_peer(there))
 
     def connect_all(self):
         for a, b in itertools.combinations(sorted(self.nodes), 2):
@@ -288,7 +297,7 @@ class World(Faults):
             if not queue or target not in self.nodes or target in self.writing:
                 return
             message = messages.decode(queue.pop(0))
-            self.nodes[target].transport._onMessageReceived(Node(source), message)
+            self.nodes[target].transport._onMessageReceived(_peer(source), message)
 
     # -- life --------------------------------------------------------------------------------
 
@@ -335,8 +344,14 @@ class World(Faults):
         return max(leaders, key=lambda n: n.engine.term, default=None)
 
     def propose(self, name):
-        command = f"c{next(self._commands)}"
-        self.nodes[name].propose(command)
+        """Propose a command; every second one is decided from the node's own copy, if it may do so."""
+        number, node = next(self._commands), self.nodes[name]
+        command, own_term = f"c{number}", 0
+        if number % 2 and node.engine.applied_index == node.engine.commit_index:
+            own_term = node.engine.own_term()
+        if own_term and not self.acknowledged <= set(node.ops):
+            self.blind.add(command)
+        node.propose(command, own_term)
         return command
 
     # -- what must hold ----------------------------------------------------------------------

@@ -47,6 +47,7 @@ KNOWN_SEEDS = {
     "what_a_leader_declares_is_no_failure": 2,
     "what_a_wrong_clock_decided_stays": 0,
     "what_is_out_of_sight_goes_on": 9,
+    "what_left_no_trace_before_a_power_cut_never_began": 0,
     "who_comes_back_late_is_not_heard": 1,
 }
 """A seed that shows the bug, for those that show soon, so that the default run is short. Others are

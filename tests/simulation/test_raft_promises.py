@@ -84,6 +84,29 @@ def stale_read(engine_class):
         return any(index is not None for index in answers)
 
 
+def a_decision_from_an_old_copy_is_agreed(engine_class):
+    with world_of(engine_class) as world:
+        elect(world, "n1")
+        isolate(world, "n1")
+        elect(world, "n2")
+        deposed = world.nodes["n1"].engine
+        deposed.role, deposed.leader = LEADER, deposed.me  # it has not noticed yet
+        deposed.last_response.update(dict.fromkeys(deposed.peers, world.now))
+        assert 0 < deposed.own_term() < world.nodes["n2"].engine.own_term()
+        world.nodes["n1"].propose("blind", deposed.own_term())
+        world.tick("n1", 0.01)
+        assert deposed.log[-1][0].endswith(b"blind")
+        world.heal(100)
+        return "blind" in world.nodes["n3"].ops
+
+
+def proposes_in_any_term(self):
+    claimed = [proposal for proposal in self._waiting if proposal.mark_sent()]
+    self._waiting.clear()
+    self.outstanding |= {proposal.request_id: proposal for proposal in claimed}
+    return claimed
+
+
 def a_slow_disk_of_the_leader_starts_an_election(engine_class, syncs_for=2.0):
     with world_of(engine_class) as world:
         elect(world, "n1")
@@ -223,6 +246,7 @@ SCENARIOS = [
         without(_after_poll=acknowledges_before_the_sync),
     ),
     (a_node_that_comes_back_deposes_a_healthy_leader, without(leader_is_heard=votes_for_anybody)),
+    (a_decision_from_an_old_copy_is_agreed, without(_claimed=proposes_in_any_term)),
     (stale_read, without(majority=lambda _self, _count: True)),
     (a_leader_without_a_majority_goes_on_for_long, Patient),
 ]
@@ -236,3 +260,18 @@ def test_the_layer_keeps_its_promise_and_would_not_without_its_rule(scenario, ab
 
 def test_a_leader_whose_disk_hangs_is_replaced_in_the_end():
     assert a_slow_disk_of_the_leader_starts_an_election(Engine, syncs_for=6.0)
+
+
+def test_entries_are_acknowledged_once_and_again_with_the_next_heartbeat():
+    with world_of(Engine) as world:
+        elect(world, "n1")
+        follower, answers = world.nodes["n2"].engine, []
+        send = follower.send
+        follower.send = lambda node, message: (answers.append(message), send(node, message))
+        world.propose("n1")
+        settle(world, seconds=0.001)
+        last = world.nodes["n1"].engine.log.last_index
+        assert follower.commit_index == last
+        assert [answer["next_node_idx"] for answer in answers].count(last + 1) == 1
+        settle(world)
+        assert [answer["next_node_idx"] for answer in answers].count(last + 1) > 1

@@ -34,7 +34,7 @@ written once. */
 enum { LISTENERS = 8, RESULT_BYTES = 16 * 1024, HEADER_BYTES = 8, PAYLOAD_BYTES = 65535 };
 enum { STDOUT = 1, STDERR = 2, END = 9 };
 
-static const double WAIT_SECONDS_MAX = 1.5, DRAIN_SECONDS = 2.0, FIRST_LOOK_SECONDS = 0.25, LONGEST_PAUSE_SECONDS = 10.0;
+static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0, FIRST_LOOK_SECONDS = 0.25, LONGEST_PAUSE_SECONDS = 10.0;
 
 struct listener {
     int socket;

@@ -7,7 +7,14 @@ the answer to a conflict naming the first index of the conflicting term (section
 
 from pysyncobj.node import Node
 
-from croncord.raft.engine.pysyncobj_base import FOLLOWER, LEADER, Halted, Message, PySyncObjBase
+from croncord.raft.engine.pysyncobj_base import (
+    FOLLOWER,
+    LEADER,
+    REGULAR,
+    Halted,
+    Message,
+    PySyncObjBase,
+)
 from croncord.raft.entrylog import Entry, plain
 
 
@@ -18,6 +25,8 @@ class Append(PySyncObjBase):
         """Start without anything to acknowledge."""
         super().prepare()
         self._acks: list[tuple[Node, Message]] = []
+        self._last_ack: Message = {}
+        self._repeat_at = 0.0
         self._resume: int | None = None
         """Where the leader should resume after a conflict, repeated until it did."""
 
@@ -83,10 +92,17 @@ class Append(PySyncObjBase):
         self._acks.append((node, answer))
 
     def send_acks(self) -> None:
-        """Send the queued answers; the log was synced just before."""
+        """Send the queued answers; the log was synced just before.
+
+        The news that entries are committed would get the answer that they got themselves a moment ago. That is
+        left out: should the first one be lost, the next heartbeat is answered.
+        """
         acks, self._acks = self._acks, []
         for node, answer in acks:
-            if answer["term"] == self.term:
+            now = self.now()
+            is_known = answer["success"] and answer == self._last_ack and now < self._repeat_at
+            if answer["term"] == self.term and not is_known:
+                self._last_ack, self._repeat_at = answer, now + self.conf.appendEntriesPeriod / 2
                 self.send(node, answer)
 
     def on_append(self, node: Node, message: Message) -> None:
@@ -146,9 +162,11 @@ class Append(PySyncObjBase):
             for command, _index, _term in reversed(self.log[offset:]):
                 self.configure(command, reverse=True)
             self.log.deleteEntriesFrom(offset)
-        for entry in new:
-            self.log.add(*entry)
-            self.configure(entry[0])
+        log = self.log
+        for command, index, term in new:
+            log.add(command, index, term)
+            if command[:1] != REGULAR:
+                self.configure(command)
 
     def _contradiction(self, index: int) -> Halted:
         return Halted(

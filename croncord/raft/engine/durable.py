@@ -98,11 +98,16 @@ class Durable(Replicate, Append):
 
     def _before_poll(self) -> bool:
         self._send_first()
-        waiting = self.log.dirty and self.role == LEADER
+        commits_alone = self.log.dirty and self.role == LEADER and not self.peers
         self._sync()
-        return waiting or self.applied_index < self.commit_index
+        return commits_alone or self.applied_index < self.commit_index
 
     def _after_poll(self) -> None:
+        if self.role == LEADER and not self.log.dirty:  # its news need not wait for the next tick
+            if self.commit_index < self.awaited_index:  # else the own loop hears of it first
+                self._advance_commit()
+            if self.applied_index == self.log.last_index:  # else a sync would delay those before
+                self.take_commands()
         self._send_first()
         self._sync()
         self.send_acks()

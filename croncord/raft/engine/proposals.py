@@ -8,6 +8,7 @@ harmless because an id is applied once. The time limit is the proposer's own.
 
 import threading
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple
 
 from pysyncobj.node import Node
@@ -21,9 +22,9 @@ FORWARD_BYTES = 1024 * 1024
 
 
 class Sequel(NamedTuple):
-    """An entry that makes sense right behind another one only."""
+    """Entries that make sense right behind another one only."""
 
-    entry: bytes
+    entries: tuple[bytes, ...]
     at: int
     """Where it has to be in the log: what it rests on is the state before the other one."""
 
@@ -31,12 +32,23 @@ class Sequel(NamedTuple):
 class Proposal:
     """One command on its way into the log."""
 
-    __slots__ = ("_lock", "entry", "request_id", "sent", "sequel", "withdrawn")
+    __slots__ = ("_lock", "drop", "entry", "request_id", "sent", "sequel", "term", "withdrawn")
 
-    def __init__(self, request_id: bytes, entry: bytes, sequel: Sequel | None = None) -> None:
+    def __init__(
+        self,
+        request_id: bytes,
+        entry: bytes,
+        sequel: Sequel | None = None,
+        *,
+        term: int = 0,
+        drop: Callable[[], object] = lambda: None,
+    ) -> None:
+        """With a `term` only this node may append it, leading in that term; else `drop` is called."""
         self.request_id = request_id
         self.entry = entry
         self.sequel = sequel
+        self.term = term
+        self.drop = drop
         self.sent = False
         """Whether it may have reached a leader's log."""
         self.withdrawn = False
@@ -110,7 +122,9 @@ class Proposals(HandOver):
     def _append_command(self, entry: bytes, sequel: Sequel | None = None) -> None:
         self.log.add(REGULAR + entry, self.log.last_index + 1, self.term)
         if sequel is not None and sequel.at == self.log.last_index + 1:
-            self.log.add(REGULAR + sequel.entry, sequel.at, self.term)
+            for index, following in enumerate(sequel.entries, sequel.at):
+                self.log.add(REGULAR + following, index, self.term)
+            self.awaited_index = self.log.last_index
 
     def _requeue(self) -> None:
         """Send again what went to an earlier leader, or over an earlier connection."""
@@ -122,7 +136,9 @@ class Proposals(HandOver):
         claimed = []
         while self._waiting:
             proposal = self._waiting.popleft()
-            if proposal.mark_sent():
+            if proposal.term and (self.role != LEADER or proposal.term != self.term):
+                proposal.drop()
+            elif proposal.mark_sent():
                 self.outstanding[proposal.request_id] = proposal
                 claimed.append(proposal)
         return claimed
@@ -147,6 +163,7 @@ class Proposals(HandOver):
             for entry in message["entries"]:
                 if self.machine.acceptable(entry):
                     self._append_command(entry)
+                    self.awaited_index = self.log.last_index
 
     def hand_over(self) -> bool:
         """Forget what is applied: from now on it needs no repeating."""

@@ -95,6 +95,8 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         self.transport = transport
         self.last_contact = 0.0
         """When a live leader last spoke to this node, on the engine's clock."""
+        self.awaited_index = 0
+        """As leader, the newest entry that another node is to act on as soon as it is committed."""
         self.prepare()
         super().__init__(me, list(peers), conf, nodeClass=Node, transport=transport)
         self.election_deadline = self.now() + self.election_timeout()

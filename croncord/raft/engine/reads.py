@@ -28,6 +28,16 @@ class Reads(Replicate):
         self._asked: dict[int, ReadAnswer] = {}
         self._questions = 0
 
+    def own_term(self) -> int:
+        """Return the term that this node leads in, once it knows all that was agreed before; else 0.
+
+        A decision from its own copy is as good as one after a read index, if it is appended here in that
+        term or not at all: what a newer leader agreed on meanwhile would keep that entry from being agreed.
+        """
+        began = self.no_op_index
+        knows_all = began is not None and began <= self.commit_index
+        return self.term if self.role == LEADER and knows_all else 0
+
     def ask_read_index(self, answer: ReadAnswer) -> None:
         """Find an index whose application makes a read linearizable. On the engine's thread."""
         if self.role == LEADER:

@@ -3,13 +3,19 @@
 from datetime import timedelta
 
 import pytest
+from builders import Cluster
 
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.run import LogInfo, RunFiles
 from croncord.errors import Unreachable
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
-from croncord.node.starter import FETCH_SECONDS
+from croncord.node.starter import (
+    CROWD_HEAD_START_SECONDS,
+    FETCH_SECONDS,
+    HEAD_START_SECONDS,
+    head_start_seconds,
+)
 from croncord.ports import LogKey
 from croncord.state.commands import (
     Claim,
@@ -83,6 +89,39 @@ async def test_a_script_begins_when_its_instant_has_come_on_both_clocks(world, o
     by_leader = run.started_at - run.due_at
     by_machine = by_leader + offset
     assert min(by_leader, by_machine) == timedelta()
+
+
+@pytest.mark.parametrize("reading", ["now", "monotonic"])
+async def test_a_node_that_is_held_up_after_a_look_at_a_clock_starts_nothing_early(
+    world, monkeypatch, reading
+):
+    clock, instants = world.clock, []
+    read, origin = getattr(clock, reading), clock.now() - timedelta(seconds=clock.monotonic())
+
+    def read_and_lose_the_processor():
+        seen = read()
+        clock._move_to(clock._elapsed_seconds + 0.005)
+        return seen
+
+    async def launch(_runner, request):
+        instants.append(origin + timedelta(seconds=request.not_before))
+        world.machine.start(request)
+
+    monkeypatch.setattr(ScriptedRunner, "launch", launch)
+    monkeypatch.setattr(clock, reading, read_and_lose_the_processor)
+    run_id = await world.trigger(due_in=HEAD_START_SECONDS)
+    await world.pass_time()
+    (instant,) = instants
+    assert instant >= world.run(run_id).due_at
+
+
+async def test_no_row_says_that_a_script_began_before_its_instant(world):
+    run_id = await world.trigger(Play(seconds=2), due_in=1)
+    await world.pass_time(2)
+    world.offset_ms = 3  # it is measured again and again, on busy machines
+    await world.pass_time(3)
+    run = world.run(run_id)
+    assert (run.started_at, run.finished_at) == (run.due_at, run.due_at + timedelta(seconds=2))
 
 
 async def test_a_run_that_was_taken_when_the_clock_was_set_back_does_not_stand_as_running(world):
@@ -207,17 +246,28 @@ async def test_a_script_finds_its_run_in_its_environment(world):
     }
 
 
-async def test_of_many_runs_due_at_once_each_is_made_ready_earlier_than_the_one_before(world):
-    runs = [await world.trigger(due_in=1.9) for _ in range(200)]
-    ready = []
-    for _ in range(7):
-        await world.pass_time(0.25)
-        ready.append(len(world.agent._starting))
+@pytest.mark.parametrize(("given_ahead", "is_ready"), [(1.4, False), (1.9, True)])
+async def test_what_the_leader_gave_out_earlier_is_made_ready_earlier(world, given_ahead, is_ready):
+    run = await world.trigger(due_in=given_ahead)
+    await world.pass_time(0.5)
+    assert bool(world.agent._starting) == is_ready
     assert world.machine.starts == []
-    assert ready[:4] == [0] * 4
-    assert 0 < ready[4] < ready[5] == 200
-    await world.pass_time(0.25)
-    assert sorted(key.run_id for key in world.machine.starts) == runs
+    await world.pass_time(2)
+    assert [key.run_id for key in world.machine.starts] == [run]
+
+
+@pytest.mark.parametrize(
+    ("jobs", "jitter_seconds", "head_start"),
+    [(1, 0, HEAD_START_SECONDS), (1, 60, HEAD_START_SECONDS), (90, 60, CROWD_HEAD_START_SECONDS)],
+)
+def test_one_of_many_is_known_by_when_its_tick_was_decided(jobs, jitter_seconds, head_start):
+    cluster = Cluster("n1")
+    for number in range(jobs):
+        cluster.add_job(f"job{number}", jitter_seconds=jitter_seconds)
+    while not cluster.open_runs():
+        cluster.now = cluster.plan().wake_at
+        cluster.decide()
+    assert {head_start_seconds(run) for run in cluster.open_runs()} == {head_start}
 
 
 async def after_a_run_with_files(world):

@@ -9,10 +9,10 @@ from msgspec import structs
 from croncord.domain.level import LEVEL
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Misfire
-from croncord.node.agent_journal import Note
+from croncord.node.agent_journal import Note, VolatileJournal
 from croncord.node.scripted import Play
 from croncord.ports import LogKey
-from croncord.state.commands import ClaimRuns, MarkNodes, PutNode
+from croncord.state.commands import Claim, ClaimRuns, MarkNodes, PutNode
 
 ME = "n1"
 
@@ -136,10 +136,14 @@ async def test_a_late_start_waits_for_the_word_of_a_majority(world):
 @pytest.mark.parametrize(
     ("note", "since", "starts"),
     [
+        (Note.CLAIMING, "the machine was restarted", 1),
         (Note.STARTING, "the daemon was killed", 1),
         (Note.STARTING, "the machine was restarted", 0),
         (Note.STARTING, "the disk went back", 0),
-        (None, "the daemon was killed", 0),
+        (None, "the daemon was killed", 1),
+        (None, "the machine was restarted", 0),
+        (None, "the disk went back", 0),
+        (None, "the notes are gone", 0),
     ],
 )
 async def test_a_run_the_runner_never_heard_of_is_not_started_on_a_guess(
@@ -153,6 +157,8 @@ async def test_a_run_the_runner_never_heard_of_is_not_started_on_a_guess(
         await world.journal.write(note, [LogKey(run_id, 1)])
     if since == "the machine was restarted":
         world.journal.reboot()
+    if since == "the notes are gone":
+        world.journal = VolatileJournal()
     world.replica.rolled_back = since == "the disk went back"
     world.boot()
     await world.pass_time(5)
@@ -185,6 +191,38 @@ async def test_a_due_run_whose_claim_was_agreed_when_its_node_died(world, since,
     await world.pass_time(5)
     assert world.run(run_id).state is state
     assert len(world.machine.starts) == (state is RunState.SUCCEEDED)
+
+
+async def claimed_along(world):
+    """Have a run asked for, given to this node and claimed for it before the node looks."""
+    await world.crash()
+    run_id = await world.trigger(Play(seconds=10))
+    claims = (Claim(run_id=run_id, attempt=1),)
+    await world.replica.propose(ClaimRuns(at=world.now, node=ME, claims=claims))
+    world.boot()
+    await world.pass_time(1)
+    return LogKey(run_id, 1)
+
+
+async def test_a_run_that_the_leader_claimed_waits_for_no_note(world):
+    key = await claimed_along(world)
+    assert (world.machine.starts, world.journal.keys()) == ([key], [])
+
+
+@pytest.mark.parametrize("overtaken", [None, Note.CLAIMING])
+async def test_such_a_run_does_not_start_again_when_its_directory_went_with_the_power(
+    world, overtaken
+):
+    key = await claimed_along(world)
+    if overtaken:
+        await world.journal.write(overtaken, [key])
+    await world.crash()
+    world.machine.reboot()
+    world.machine.parts.clear()
+    world.journal.reboot()
+    world.boot()
+    await world.pass_time(5)
+    assert (world.run(key.run_id).state, world.machine.starts) == (RunState.LOST, [key])
 
 
 async def test_a_node_whose_disk_went_back_starts_what_it_is_given_since(world):

@@ -59,6 +59,51 @@ async def test_notes_tell_whether_the_machine_was_restarted_since(path):
     nameless.close()
 
 
+async def test_a_new_disk_is_not_whole_until_it_is_noted_what_may_have_run(path):
+    told = []
+    for _ in range(2):
+        journal = opened(path)
+        told.append((journal.is_whole, notes(journal)))
+        await journal.write(Note.CLAIMING, [A])
+        journal.close()
+    journal = opened(path, "monday")
+    await journal.make_whole([B])
+    assert journal.is_whole
+    journal._rewrite(journal._text())
+    journal.close()
+    again = opened(path, "monday")
+    assert told == [(False, {}), (False, {A: Note.CLAIMING})]
+    assert (again.is_whole, notes(again)) == (True, {A: Note.CLAIMING, B: Note.UNKNOWN})
+    again.close()
+
+
+async def test_notes_are_whole_until_the_machine_is_restarted(path):
+    journal = opened(path, "monday")
+    await journal.make_whole([])
+    journal.close()
+    told = []
+    for boot in ("monday", "monday", "tuesday", "tuesday"):
+        journal = opened(path, boot)
+        told.append(journal.is_whole)
+        journal.close()
+    assert told == [True, True, False, False]
+
+
+async def test_no_note_is_lost_when_the_file_is_written_afresh_just_then(path, monkeypatch):
+    monkeypatch.setattr(agent_journal, "REWRITE_BYTES", 0)
+    journal = opened(path)
+    keys = [LogKey(f"r{number}", 1) for number in range(30)]
+    writing = []
+    for key in keys:
+        writing.append(asyncio.create_task(journal.write(Note.STARTING, [key])))
+        await asyncio.sleep(0.0003)
+    await asyncio.gather(*writing)
+    journal.close()
+    again = opened(path)
+    assert set(again.keys()) == set(keys)
+    again.close()
+
+
 async def test_a_note_is_on_disk_when_it_is_acknowledged(path):
     journal = opened(path)
     await journal.write(Note.STARTING, [A])

@@ -1,6 +1,5 @@
 """A script on a machine that sleeps while it runs: a shim whose clock jumps as over a suspend."""
 
-import json
 import subprocess
 import sys
 
@@ -33,8 +32,8 @@ def test_time_that_the_machine_slept_counts_for_durations_and_time_limits(
     bench_request, tmp_path, script, timeout_seconds, outcome
 ):
     request = bench_request(script, timeout_seconds=timeout_seconds)
-    directory = write_order(tmp_path, request, 0)
+    directory, _ = write_order(tmp_path, request, 0)
     subprocess.run([sys.executable, "-c", SHIM, directory], check=True, timeout=60)
-    result = json.loads((directory / rundir.RESULT).read_text())
+    result = rundir.read_json(directory, rundir.RESULT)
     assert result["outcome"] == outcome
     assert HOUR_MS <= result["finished_ms"] - result["started_ms"] < HOUR_MS + 60_000

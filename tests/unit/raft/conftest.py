@@ -1,4 +1,5 @@
 import pytest
+from replica_group import Group
 from wire_ends import SECRET, End
 
 
@@ -13,3 +14,13 @@ def ends():
     yield make
     for end in made:
         end.transport.destroy()
+
+
+@pytest.fixture
+async def group(tmp_path):
+    made = Group(tmp_path)
+    for name in list(made.addresses):
+        await made.start(name)
+    yield made
+    for name in list(made.replicas):
+        await made.stop(name)

@@ -7,27 +7,16 @@ import logging
 import sys
 import time
 from collections import Counter
-from datetime import UTC, datetime
 from pathlib import Path
 
 from raft_death import die_at
+from replica_group import put
 
-from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError
 from croncord.raft.engine.append import Append
 from croncord.raft.engine.durable import Durable
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.replica import RaftReplica
-from croncord.state.commands import PutJob
-
-
-def put_job(job_id):
-    return PutJob(
-        at=datetime(2026, 1, 1, tzinfo=UTC),
-        job_id=job_id,
-        spec=JobSpec(name=job_id, script="true"),
-        next_due=None,
-    )
 
 
 class Pauses:
@@ -81,7 +70,7 @@ async def load(replica, in_flight, seconds, per_second):
     async def worker():
         while (begin := asyncio.get_running_loop().time()) < end:
             try:
-                await replica.propose(put_job(f"load-{next(numbers) % 1000}"), timeout_seconds=30)
+                await replica.propose(put(f"load-{next(numbers) % 1000}"), timeout_seconds=30)
                 done["ok"] += 1
             except CronCordError as error:
                 done[type(error).__name__] += 1
@@ -103,10 +92,10 @@ async def answer(replica, request, pauses):
             fields = ("in_flight", "for_seconds", "per_second")
             return {"ok": True, "done": await load(replica, *(request[f] for f in fields))}
         if do == "put":
-            outcome = await replica.propose(put_job(request["id"]), timeout_seconds=10)
+            outcome = await replica.propose(put(request["id"]), timeout_seconds=10)
             return {"ok": outcome.refusal is None, "version": outcome.value.version}
         if do == "fill":
-            jobs = (put_job(f"job-{number}") for number in range(request["count"]))
+            jobs = (put(f"job-{number}") for number in range(request["count"]))
             await asyncio.gather(
                 *(propose_all(replica, jobs) for _ in range(256))  # the generator is shared
             )

@@ -1,4 +1,4 @@
-"""Replicas in one process, each with its own engine thread, journal and sockets."""
+"""Replicas in one process: what they promise, alone and together."""
 
 import asyncio
 import contextlib
@@ -7,92 +7,14 @@ import shutil
 import socket
 import threading
 import time
-from datetime import UTC, datetime
 
 import pytest
+from replica_group import QUICK, SECRET, Group, put
 
-from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
-from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.membership import stand_alone, voters_of
 from croncord.raft.replica import RaftReplica
 from croncord.raft.solo import SoloReplica
-from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
-
-SECRET = b"a shared secret"
-QUICK = EngineSettings(
-    election_min_seconds=0.3, election_max_seconds=0.6, heartbeat_seconds=0.05, entries_kept=5
-)
-
-
-def put(job_id):
-    return PutJob(
-        at=datetime(2026, 1, 1, tzinfo=UTC),
-        job_id=job_id,
-        spec=JobSpec(name=job_id, script="true"),
-        next_due=None,
-    )
-
-
-def free_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
-
-
-class Group:
-    """Replicas that found a group, and those that join it."""
-
-    def __init__(self, directory, names=("ada", "bob", "cyd")):
-        self.directory = directory
-        self.addresses = {name: f"127.0.0.1:{free_port()}" for name in names}
-        self.replicas = {}
-
-    async def start(self, name, **options):
-        members = options.pop("members", self.addresses)
-        replica = RaftReplica(
-            name=name,
-            listen=self.addresses.setdefault(name, f"127.0.0.1:{free_port()}"),
-            members=dict(members),
-            data_dir=self.directory / name,
-            secret=SECRET,
-            settings=QUICK,
-            **options,
-        )
-        await replica.start()
-        self.replicas[name] = replica
-        return replica
-
-    async def stop(self, name):
-        await self.replicas.pop(name).stop()
-
-    async def leader(self):
-        async with asyncio.timeout(20):
-            while True:
-                for replica in self.replicas.values():
-                    if replica.status().role == "leader":
-                        return replica
-                await asyncio.sleep(0.02)
-
-    async def until(self, condition):
-        async with asyncio.timeout(20):
-            while not condition():
-                await asyncio.sleep(0.02)
-
-    async def digests(self):
-        for replica in self.replicas.values():
-            await replica.barrier(timeout_seconds=20)
-        return {replica.state.digest() for replica in self.replicas.values()}
-
-
-@pytest.fixture
-async def group(tmp_path):
-    made = Group(tmp_path)
-    for name in list(made.addresses):
-        await made.start(name)
-    yield made
-    for name in list(made.replicas):
-        await made.stop(name)
 
 
 async def test_any_node_takes_a_command_and_reads_its_own_write(group):
@@ -122,44 +44,6 @@ async def test_listeners_see_every_command_in_order(group):
     await group.digests()
     assert all(sorted(order) == sorted(jobs) for order in seen.values())
     assert len({tuple(order) for order in seen.values()}) == 1
-
-
-def let_assignments_follow(replica):
-    """Have a replica do what the dispatcher does: a node for each run, while it leads."""
-
-    def assign(asked):
-        if replica.status().role != "leader":
-            return None
-        given = Assignment(run_id=asked.run_id, attempt=1, node="ada")
-        return AssignRuns(at=asked.at, term=replica.status().term, assignments=(given,))
-
-    replica.agree_along(assign)
-
-
-async def test_what_follows_from_a_request_is_agreed_right_behind_it(group):
-    leader, seen = await group.leader(), []
-    leader.subscribe(lambda _i, command, _o: seen.append(type(command).__name__))
-    for replica in group.replicas.values():
-        let_assignments_follow(replica)
-    await leader.propose(put("job"), timeout_seconds=20)
-    for name, replica in group.replicas.items():
-        await leader.barrier(timeout_seconds=20)
-        asked = TriggerRun(at=put("job").at, job_id="job", run_id=name)
-        await replica.propose(asked, timeout_seconds=20)
-    await group.digests()
-    assert seen == ["PutJob", *3 * ["TriggerRun", "AssignRuns"]]
-
-
-async def test_nothing_follows_a_request_that_another_change_came_before(group):
-    leader, seen = await group.leader(), []
-    leader.subscribe(lambda _i, command, _o: seen.append(type(command).__name__))
-    let_assignments_follow(leader)
-    await leader.propose(put("job"), timeout_seconds=20)
-    asked = TriggerRun(at=put("job").at, job_id="job", run_id="run")
-    changes = [leader.propose(each, timeout_seconds=20) for each in (put("other"), asked)]
-    await asyncio.gather(*changes)
-    await group.digests()
-    assert seen == ["PutJob", "PutJob", "TriggerRun"]
 
 
 async def test_the_same_request_proposed_twice_is_applied_once(group):

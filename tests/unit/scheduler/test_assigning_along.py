@@ -4,7 +4,9 @@ from datetime import timedelta
 
 import pytest
 from builders import Cluster
+from msgspec import structs
 
+from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Target
 from croncord.domain.run import run_id
 from croncord.scheduler.planner import assign_along
@@ -17,8 +19,34 @@ def ask(cluster, job, **fields):
     )
 
 
-def along(cluster, asked):
-    return assign_along(cluster.state, asked, cluster.facts(), cluster.limits)
+def along(cluster, asked, *answering):
+    facts = structs.replace(cluster.facts(), answering=frozenset(answering))
+    return assign_along(cluster.state, asked, facts, cluster.limits)
+
+
+def test_it_is_claimed_too_for_a_node_that_answers():
+    cluster = Cluster("n1", "n2")
+    asked = ask(cluster, cluster.add_job(schedule="@manual"))
+    (assigned,) = along(cluster, asked, "n1")
+    assert along(cluster, asked, "n1", "n2")[0] == assigned
+    for command in (asked, *along(cluster, asked, "n1", "n2")):
+        assert cluster.do(command).refusal is None
+    run = cluster.state.run(asked.run_id)
+    assert (run.node, run.state, run.claimed_at) == ("n2", RunState.RUNNING, cluster.now)
+
+
+def test_a_node_claims_itself_while_it_may_be_an_older_release_or_run_what_was_lost():
+    cluster = Cluster("n1", "n2")
+    job = cluster.add_job(schedule="@manual")
+    cluster.state.level = 2
+    assert len(along(cluster, ask(cluster, job), "n2")) == 1
+    cluster.state.level = 3
+    asked = ask(cluster, job)
+    for command in (asked, *along(cluster, asked, "n2")):
+        cluster.do(command)
+    cluster.finish(cluster.state.run(asked.run_id), RunState.LOST)
+    cluster.now += timedelta(seconds=1)
+    assert len(along(cluster, ask(cluster, job), "n2")) == 1
 
 
 @pytest.mark.parametrize(
@@ -38,7 +66,7 @@ def test_it_is_the_node_that_the_next_round_would_give(fields, node):
     for number in range(3):
         cluster.now += timedelta(seconds=1)
         asked = ask(cluster, job, node=node)
-        assigned = along(cluster, asked)
+        (assigned,) = along(cluster, asked)
         cluster.do(asked)
         assert cluster.plan().commands == (assigned,)
         cluster.do(assigned)
@@ -48,7 +76,7 @@ def test_it_is_the_node_that_the_next_round_would_give(fields, node):
         if number:
             cluster.finish(run)
         elif job.spec.overlap != "allow":
-            assert along(cluster, ask(cluster, job)) is None, "it may have to wait for that one"
+            assert along(cluster, ask(cluster, job)) == (), "it may have to wait for that one"
             cluster.finish(run)
 
 
@@ -68,17 +96,17 @@ def test_a_run_that_waits_for_something_is_left_to_the_next_round(fields, asked)
     job = cluster.add_job(schedule="@manual", **fields)
     if "run_at" in asked:
         asked = {"run_at": cluster.now + timedelta(hours=1)}
-    assert along(cluster, ask(cluster, job, **asked)) is None
+    assert along(cluster, ask(cluster, job, **asked)) == ()
 
 
 def test_a_request_that_changes_nothing_assigns_nothing():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", overlap="allow")
     asked = ask(cluster, job)
-    assigned = along(cluster, asked)
+    (assigned,) = along(cluster, asked)
     assert isinstance(assigned, AssignRuns)
     cluster.do(asked)
-    assert along(cluster, asked) is None, "it is there already"
+    assert along(cluster, asked) == (), "it is there already"
     gone = Cluster()
-    assert along(gone, asked) is None, "its job is gone"
+    assert along(gone, asked) == (), "its job is gone"
     assert gone.do(assigned).value == (), "nor does it harm when the request was refused"

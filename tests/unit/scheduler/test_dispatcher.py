@@ -34,6 +34,9 @@ class AskingReplica(SoloReplica):
     def agree_along(self, what_follows):
         self.what_follows = what_follows
 
+    def answering(self):
+        return frozenset({"n1"})
+
 
 async def test_a_dispatcher_assigns_along_with_a_request_until_it_is_stopped():
     replica, clock = AskingReplica("n1"), ClusterClock(SystemClock())
@@ -50,7 +53,8 @@ async def test_a_dispatcher_assigns_along_with_a_request_until_it_is_stopped():
     during = replica.what_follows(asked)
     deciding.cancel()
     await asyncio.wait([deciding])
-    assert isinstance(during, AssignRuns)
-    assert during.term == replica.status().term
-    assert replica.what_follows(asked) is None
+    (assigned,) = during  # the state is at level 1 yet
+    assert isinstance(assigned, AssignRuns)
+    assert assigned.term == replica.status().term
+    assert replica.what_follows(asked) == ()
     await replica.stop()

@@ -376,3 +376,17 @@ def test_a_tick_has_the_values_of_the_schedule_that_made_it_due():
     cluster.run_until(at(4 * 60))
     values = [run.environment["MODE"] for run in (*cluster.rows, *cluster.open_runs())]
     assert values == ["changes", "changes", "full", "changes"]
+
+
+def test_many_runs_at_one_instant_are_decided_earlier():
+    told = {}
+    for workers in (10, 205, 1000):
+        cluster = Cluster(*(f"n{number}" for number in range(workers)))
+        cluster.add_job(schedule="* * * * *", target=Target(every_node=True))
+        cluster.now = at(57)
+        while not cluster.open_runs():
+            wake_at = cluster.plan().wake_at
+            cluster.decide()
+            told[workers] = (at(60) - cluster.now).total_seconds()
+            cluster.now = wake_at
+    assert told == {10: 1.0, 205: 2.0, 1000: 2.0}
