@@ -1,10 +1,13 @@
 """A thousand jobs are due at one instant, and something dies in the middle of it."""
 
+import os
 import re
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 
 import psutil
 import pytest
@@ -60,10 +63,7 @@ def change_all(fleet: Fleet, change) -> None:
 def fleet(tmp_path_factory):
     place = tmp_path_factory.mktemp("thousand")
     place.chmod(0o755)
-    nodes = Fleet(place, 3)
-    for node in nodes.nodes:
-        node.inside = ["nice", "-n", "10"]  # else it is over before this process has its turn
-    with nodes:
+    with Fleet(place, 3) as nodes:
         job = {"script": SCRIPT.format(witness=place / "witness"), "schedule": "@manual"}
         change_all(nodes, lambda name: nodes.nodes[0].post("/api/v1/jobs", {**job, "name": name}))
         (place / "witness").touch(mode=0o666)
@@ -84,6 +84,39 @@ def make_all_due_at_once(fleet: Fleet) -> str:
     raise AssertionError("the jobs were changed too slowly each time")
 
 
+def started(fleet: Fleet, instant: str) -> list[str]:
+    lines = (fleet.directory / "witness").read_text()
+    return re.findall(rf"^(job-\d+) {re.escape(instant)}$", lines, re.MULTILINE)
+
+
+@contextmanager
+def ahead_of_all_others():
+    """Run at real-time priority where that is allowed. `nice` counts within a session only, and each run has two."""
+    with suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
+    try:
+        yield
+    finally:
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+
+
+def kill_in_a_burst(fleet: Fleet, whom: str, kill) -> str:
+    """Kill when some scripts have begun and others have not; returns their instant."""
+    for _ in range(5):
+        instant = make_all_due_at_once(fleet)
+        victim = fleet.leader() if whom == "leader" else fleet.followers()[0]
+        with ahead_of_all_others():
+            is_in_time = len(wait_for(partial(started, fleet, instant), 60, "a start")) < COUNT
+            if is_in_time:
+                kill(victim)
+        if is_in_time:
+            if not victim.is_alive:
+                victim.start()
+            return instant
+        wait_for(partial(ended, victim, instant), 90, "the end of all")
+    raise AssertionError("it was over each time before something could die")
+
+
 def rows_of(node: FleetNode, instant: str) -> list[dict]:
     rows, cursor = [], ""
     while True:
@@ -92,6 +125,11 @@ def rows_of(node: FleetNode, instant: str) -> list[dict]:
         if not page["next_cursor"]:
             return rows
         cursor = "&cursor=" + page["next_cursor"]
+
+
+def ended(node: FleetNode, instant: str) -> list[dict]:
+    rows = rows_of(node, instant)
+    return rows if len(rows) >= COUNT and not OPEN & {row["state"] for row in rows} else []
 
 
 @pytest.mark.parametrize(
@@ -104,30 +142,12 @@ def rows_of(node: FleetNode, instant: str) -> list[dict]:
     ],
 )
 def test_each_of_a_thousand_has_one_true_row(fleet, whom, kill):
-    witness = fleet.directory / "witness"
-    instant = make_all_due_at_once(fleet)
-    whole_line = re.compile(rf"^(job-\d+) {re.escape(instant)}$", re.MULTILINE)
-
-    def started() -> list[str]:
-        return whole_line.findall(witness.read_text())
-
-    victim = fleet.leader() if whom == "leader" else fleet.followers()[0]
-    wait_for(lambda: len(started()) > COUNT / 100, 60, "the first starts")
-    before = len(started())
-    kill(victim)
-    if not victim.is_alive:
-        victim.start()
-    assert before < COUNT, "it was over before something died"
+    instant = kill_in_a_burst(fleet, whom, kill)
     fleet.wait_ready()
     reader = fleet.followers()[0]
-
-    def ended() -> list[dict]:
-        rows = rows_of(reader, instant)
-        return rows if len(rows) >= COUNT and not OPEN & {row["state"] for row in rows} else []
-
-    rows = wait_for(ended, 90, "the end of all")
+    rows = wait_for(lambda: ended(reader, instant), 90, "the end of all")
     assert sorted(row["job"] for row in rows) == NAMES
-    starts = Counter(started())
+    starts = Counter(started(fleet, instant))
     assert max(starts.values()) == 1
     # What had not begun starts later; only a script that died with its machine is lost.
     succeeded = [row for row in rows if row["state"] == "succeeded"]
