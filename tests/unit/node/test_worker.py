@@ -310,8 +310,7 @@ async def test_a_worker_leaves_a_member_that_has_no_leader_for_another_one(site,
     monkeypatch.setattr(attachment, "REPORT_SECONDS", 0.3)
     other = await site.serve()
     site.begin(other.url)
-    await site.until(lambda: site.attachment.state.nodes)
-    left = site.attachment.link.url
+    left = (await site.until(lambda: site.attachment.link)).url
     monkeypatch.setattr(site.replica, "_running", False)
     await site.until(lambda: site.attachment.link and site.attachment.link.url != left)
     await other.stop()
