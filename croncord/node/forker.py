@@ -7,8 +7,10 @@ import json
 import logging
 import socket
 import subprocess
+import threading
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from dataclasses import dataclass
+from typing import Any, Final
 
 from croncord.node.own_process import restore_open_files
 from croncord.node.rundir import StartRefused
@@ -28,9 +30,11 @@ class Declined(Exception):
     """Nothing was started: that zygote has no shim that could do it."""
 
 
-class _Wish(NamedTuple):
+@dataclass
+class _Wish:
     request: bytes
     ready: asyncio.Future[Meta | None]
+    sent_to: socket.socket | None = None
 
 
 class Forker:
@@ -49,6 +53,8 @@ class Forker:
         self._waiting: dict[str, _Wish] = {}
         self._reader: asyncio.Task[None] | None = None
         self._sending = asyncio.Lock()
+        self._asking = threading.Lock()
+        """Keeps the socket open, and the wishes as they are, for a thread in `ask`."""
         self._deaths = 0
 
     @property
@@ -61,20 +67,33 @@ class Forker:
         self._spawn()
         self._reader = asyncio.create_task(self._read())
 
-    async def fork(self, *fields: str) -> Meta | None:
-        """Return the shim's `meta` when it has started its script, None when the shim is gone.
+    def ask(self, *fields: str) -> str:
+        """Ask for a shim, from any thread and without waiting; returns the number for `answer`.
 
-        What the fields are, says the zygote. Raises StartRefused when there is no shim, and nothing was
-        started; Declined when another zygote has to do it.
+        What the fields are, says the zygote.
         """
+        assert self._reader is not None, "it was started"
         number = str(next(self._numbers))
         request = "".join(f"{field}\0" for field in (number, *fields))
-        wish = _Wish(
-            request.encode(errors="surrogateescape"), asyncio.get_running_loop().create_future()
-        )
-        self._waiting[number] = wish
+        ready = self._reader.get_loop().create_future()
+        wish = _Wish(request.encode(errors="surrogateescape"), ready)
+        with self._asking, contextlib.suppress(OSError):  # no room, or dead: `answer` sends it
+            self._waiting[number] = wish
+            if (zygote := self._socket) is not None:
+                zygote.send(wish.request)
+                wish.sent_to = zygote
+        return number
+
+    async def answer(self, number: str) -> Meta | None:
+        """Return the shim's `meta` when it has started its script, None when the shim is gone.
+
+        Raises StartRefused when there is no shim, and nothing was started; Declined when another zygote has
+        to do it.
+        """
+        wish = self._waiting[number]
         try:
-            await self._send(wish.request)
+            if wish.sent_to is None:
+                await self._send(wish)
             return await wish.ready
         finally:
             del self._waiting[number]
@@ -105,19 +124,25 @@ class Forker:
 
     async def _reap(self) -> None:
         async with self._sending:
-            if self._socket is not None:
-                self._socket.close()
-            self._socket = None
+            with self._asking:
+                if self._socket is not None:
+                    self._socket.close()
+                self._socket = None
         if self._process is not None:
             await asyncio.to_thread(self._process.wait)
         self._process = None
 
-    async def _send(self, request: bytes) -> None:
+    async def _send(self, wish: _Wish) -> None:
         # A zygote that died meanwhile is replaced by the reader, which sends it again.
         async with self._sending:
             with contextlib.suppress(ConnectionError):
-                if self._socket is not None:
-                    await asyncio.get_running_loop().sock_sendall(self._socket, request)
+                if self._socket is not None and self._socket is not wish.sent_to:
+                    wish.sent_to = self._socket
+                    await asyncio.get_running_loop().sock_sendall(self._socket, wish.request)
+
+    def _unanswered(self) -> list[_Wish]:
+        with self._asking:
+            return [wish for wish in self._waiting.values() if not wish.ready.done()]
 
     async def _read(self) -> None:
         loop = asyncio.get_running_loop()
@@ -152,12 +177,11 @@ class Forker:
         self._deaths += 1
         log.warning("the runner process ended; starting another")
         if self._deaths >= _TRIES:
-            for wish in self._waiting.values():
-                if not wish.ready.done():
-                    refused = StartRefused("the process that starts scripts keeps dying")
-                    wish.ready.set_exception(refused)
+            for wish in self._unanswered():
+                refused = StartRefused("the process that starts scripts keeps dying")
+                wish.ready.set_exception(refused)
             await asyncio.sleep(_PAUSE_SECONDS)
         self._spawn()
-        for wish in list(self._waiting.values()):
-            if not wish.ready.done():
-                await self._send(wish.request)
+        for wish in self._unanswered():
+            if not wish.ready.done():  # called off while those before it were sent
+                await self._send(wish)

@@ -13,7 +13,8 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -24,6 +25,9 @@ PROGRAM: Final = Path(__file__).with_name("compiled") / f"zygote-{platform.machi
 """Made by setup.py."""
 REQUEST_BYTES: Final = 60_000
 """A larger environment is read from the order."""
+
+Answer = Callable[[], Awaitable[Meta | None]]
+"""Waits until a shim has started its script, see `Forker.answer`."""
 
 _ZYGOTE: Final = Path(__file__).with_name("zygote.py")
 _USAGE_STATUS = 2
@@ -58,15 +62,19 @@ class Launcher:
             self._compiled = Forker([str(PROGRAM), str(code), python], [code])
             await self._compiled.start()
 
-    async def fork(self, directory: str, cgroup: str = "", *plan: str) -> Meta | None:
-        """Return what the shim says of itself when it has started its script, None when it is gone.
+    def ask(self, directory: str, cgroup: str = "", *plan: str) -> Answer:
+        """Ask for a shim, from the thread that wrote its directory; `plan` is that of the order."""
+        compiled = self._compiled
+        if not plan or compiled is None:
+            return partial(self._forker.answer, self._forker.ask(directory, cgroup))
+        number = compiled.ask(directory, cgroup, *plan)
 
-        `plan` is that of the order. Raises StartRefused when there is no shim, and nothing was started.
-        """
-        if plan and self._compiled is not None:
+        async def answer() -> Meta | None:
             with contextlib.suppress(Declined):
-                return await self._compiled.fork(directory, cgroup, *plan)
-        return await self._forker.fork(directory, cgroup)
+                return await compiled.answer(number)
+            return await self.ask(directory, cgroup)()
+
+        return answer
 
     async def stop(self) -> None:
         """End them; shims and scripts go on."""

@@ -19,7 +19,7 @@ from croncord.domain.run import Run, milliseconds
 from croncord.errors import Conflict, NotFound
 from croncord.node import order, rundir
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
-from croncord.node.launcher import Launcher, plan_of
+from croncord.node.launcher import Answer, Launcher, plan_of
 from croncord.node.orphaned_attempt import plain_result
 from croncord.node.rundir import StartRefused
 from croncord.node.supervision import Supervision, process_end
@@ -207,8 +207,8 @@ class ProcessRunner:
         now_ms = milliseconds(self._clock.now())
         try:
             try:
-                wish = await asyncio.to_thread(self._prepare, request, now_ms, supervision)
-                supervision.shim.meta = await self._forker.fork(*wish)
+                answer = await asyncio.to_thread(self._order, request, now_ms, supervision)
+                supervision.shim.meta = await answer()
             finally:
                 launched.set()
         except (StartRefused, OSError) as error:
@@ -221,10 +221,8 @@ class ProcessRunner:
         await asyncio.sleep(BEGINNING_SECONDS)
         return await supervision.see_through()
 
-    def _prepare(
-        self, request: LaunchRequest, now_ms: int, supervision: Supervision
-    ) -> tuple[str, ...]:
-        """Write its directory; returns what to ask of the launcher."""
+    def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        """Write its directory and ask for its shim, without a way through the loop in between."""
         write = partial(order.write_order, self._runs, request, now_ms, self._groups)
         try:
             written = write()
@@ -234,7 +232,7 @@ class ProcessRunner:
             written = write()  # a disk that hiccuped once costs no run
         supervision.open_spool()
         plan = plan_of(written.order, has_secrets=bool(request.secrets))
-        return written.directory, order.cgroup_path(request, written.order), *plan
+        return self._forker.ask(written.directory, order.cgroup_path(request, written.order), *plan)
 
     async def _keep_awake(self) -> None:
         while True:

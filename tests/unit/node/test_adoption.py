@@ -209,7 +209,7 @@ async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_for_good
     await bench.run("true")
     path = Path(order.write_order(bench.runs, request, 0).directory)
     assert rundir.take(str(path), {}), "the daemon takes it first"
-    await bench.runner._forker.fork(path)
+    await bench.runner._forker.ask(str(path))()
     assert not (tmp_path / "witness").exists(), "so the shim starts nothing"
     await bench.runner.stop()
     (path / "meta").unlink()

@@ -388,6 +388,20 @@ async def test_a_zygote_that_dies_is_replaced_and_hurts_no_run(bench):
     assert bench.logs.output(running) == b"up\ndone\n"
 
 
+@pytest.mark.parametrize("then", [signal.SIGCONT, signal.SIGKILL])
+async def test_what_a_zygote_had_no_room_for_starts_once(bench, tmp_path, then):
+    zygote, witness = bench.runner.zygote_pid, tmp_path / "witness"
+    os.kill(zygote, signal.SIGSTOP)
+    large = {"LARGE": "x" * 50_000}
+    launches = [bench.launch(f"echo {n} >> {witness}", environment=large) for n in range(20)]
+    launching = asyncio.gather(*launches)
+    while len(list(bench.runs.glob("run*/spool"))) < len(launches):
+        await asyncio.sleep(0.01)
+    os.kill(zygote, then)
+    assert {(await bench.runner.wait(key)).exit_code for key in await launching} == {0}
+    assert sorted(map(int, witness.read_text().split())) == list(range(20))
+
+
 async def test_a_long_path_to_the_runs_is_no_trouble(tmp_path, bench):
     bench.runs = tmp_path / ("d" * 120) / ("e" * 120)
     await bench.runner.stop()
