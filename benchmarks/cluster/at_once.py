@@ -24,6 +24,7 @@ from stage import (
     heading,
     machine,
     say,
+    spawn,
     starts,
     tell,
     wait_for,
@@ -45,12 +46,8 @@ def bare(place: Path, count: int) -> list[Start]:
     """Spawn the script so often, as many at once as there are processors."""
     script, witness = witnessed(place, "bare")
     instant = f"{time.time():.3f}"
-
-    def once(_number: int) -> None:
-        os.waitpid(os.posix_spawn("/bin/bash", ["bash", str(script), instant], os.environ), 0)
-
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        list(pool.map(once, range(count)))
+        list(pool.map(spawn, [script] * count, [instant] * count))
     return starts(witness)
 
 

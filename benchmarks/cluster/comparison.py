@@ -4,34 +4,39 @@
 
 Prints a table for docs/performance.md. Dkron takes part when its program is given or on PATH; cron where
 this user may start it (needs root; `apt-get install cron`). A cluster has three nodes on this machine and
-runs alone. Every script notes its start as its first act. A burst is a ratio to the bare spawn of as many
+runs alone, but for *Run now*: there all take turns, because a machine's speed drifts by more than they differ.
+Every script notes its start as its first act. A burst is a ratio to the bare spawn of as many
 scripts just before it. Run it on a machine without other work: at a real-time priority Dkron finds no leader.
 """
 
 import argparse
 import contextlib
 import math
+import random
 import shutil
 import statistics
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 import at_once
-import run_now
 from dkron import Dkron
 from failover import WATCHED_SECONDS, kill_leader
 from lateness import spawn_each_second
-from stage import WITNESS, Client, Fleet, Start, fleet, machine, one_tick_a_second, say, starts
+from stage import Client, Fleet, Start, fleet, machine, one_tick_a_second, say, share, spawn, starts
 from system_cron import can_run
 
 PAUSE_SECONDS = 0.2
 CYCLE = 10
 """Jobs that are due every ten seconds, one of them each second."""
+
+ByHand = Callable[[Path], Callable[[], object]]
+"""Takes a script, and returns what starts it once."""
 
 
 class Cluster(Protocol):
@@ -39,9 +44,6 @@ class Cluster(Protocol):
 
     def burst(self, place: Path, count: int) -> Sequence[Start]:
         """Have so many new jobs start at one instant."""
-
-    def called(self, place: Path, calls: int) -> list[float]:
-        """Start a job by hand; returns milliseconds until each script began."""
 
     def tick(self, place: Path) -> None:
         """Have a job due each second from now on."""
@@ -62,11 +64,11 @@ class CronCord:
     def burst(self, place: Path, count: int) -> Sequence[Start]:
         return at_once.croncord(self._nodes, place, count)
 
-    def called(self, place: Path, calls: int) -> list[float]:
-        witness, leader = place / "now.witness", self._nodes.leader()
+    def by_hand(self, script: Path) -> Callable[[], object]:
+        leader = self._nodes.leader()
         job = {"name": "now", "schedule": "@manual", "overlap": "allow"}
-        leader.post("/api/v1/jobs", job | {"script": WITNESS % witness})
-        return run_now.call_each(leader, witness, calls, "now")[1]
+        leader.post("/api/v1/jobs", job | {"script": script.read_text()})
+        return partial(Client(leader).raw, "POST", "/api/v1/jobs/now/run")
 
     def tick(self, place: Path) -> None:
         one_tick_a_second(self._nodes.leader(), place / "ticks.witness")
@@ -93,17 +95,10 @@ class OtherCluster:
             leader.put_job(f"{place.name}-{number:05}", schedule, script, at)
         return at_once.all_starts(witness, count)
 
-    def called(self, place: Path, calls: int) -> list[float]:
-        script, witness = at_once.witnessed(place, "now")
-        leader, called = self._cluster.leader(), []
+    def by_hand(self, script: Path) -> Callable[[], object]:
+        leader = self._cluster.leader()
         leader.put_job("now", "@at 2099-01-01T00:00:00Z", script, 0)
-        client = Client(leader)
-        for _ in range(calls):
-            called.append(time.time())
-            client.call("POST", "/v1/jobs/now/run")
-            time.sleep(PAUSE_SECONDS)
-        began = [start.at for start in at_once.all_starts(witness, calls)]
-        return [1000 * (at - then) for at, then in zip(began, called, strict=True)]
+        return partial(Client(leader).raw, "POST", "/v1/jobs/now/run")
 
     def tick(self, place: Path) -> None:
         script, _ = at_once.witnessed(place, "ticks")
@@ -155,6 +150,22 @@ class Table:
         place.mkdir()
         return place
 
+    def by_hand(self, contestants: Mapping[str, ByHand]) -> None:
+        """Measure *Run now*, in turns and each time in another order."""
+        files = {who: at_once.witnessed(self._fresh(), "now") for who in contestants}
+        calls = {who: contestants[who](script) for who, (script, _) in files.items()}
+        called: dict[str, list[float]] = {who: [] for who in calls}
+        for _ in range(self._wanted.calls):
+            for who in random.sample(list(calls), len(calls)):
+                time.sleep(PAUSE_SECONDS)
+                called[who].append(time.time())
+                calls[who]()
+        for who, (_, witness) in files.items():
+            began = at_once.all_starts(witness, self._wanted.calls)
+            took = [1000 * (it.at - then) for it, then in zip(began, called[who], strict=True)]
+            text = f"{_median(took)}, {share(took, 0.9):.1f} ms"
+            self.put("*Run now* to the script: median, 9 of 10 within", who, text)
+
     def bursts(self, who: str, burst: Callable[[Path, int], Sequence[Start]]) -> None:
         """Measure each burst beside a bare one."""
         for count in self._wanted.bursts:
@@ -168,11 +179,8 @@ class Table:
             self.put(row, who, f"{_span(ratios)} times the bare spawn")
 
     def cluster(self, who: str, cluster: Cluster) -> None:
-        """Measure all of it."""
+        """Measure what it does by its schedule."""
         wanted, place = self._wanted, self._fresh()
-        self.put(
-            "*Run now* to the script, median", who, _median(cluster.called(place, wanted.calls))
-        )
         self.bursts(who, cluster.burst)
         cluster.tick(place)
         time.sleep(5)
@@ -184,10 +192,8 @@ class Table:
         self.put("leader killed, next start", who, text)
 
     def bare(self) -> None:
-        """Measure what each start costs at least."""
+        """Measure how late a tick is at least."""
         place, stop = self._fresh(), threading.Event()
-        called = run_now.bare(place, self._wanted.calls)
-        self.put("*Run now* to the script, median", "bare spawn", _median(called))
         script, witness = at_once.witnessed(place, "ticks")
         spawning = threading.Thread(target=spawn_each_second, args=(script, stop))
         spawning.start()
@@ -226,24 +232,36 @@ def _directory() -> Iterator[Path]:
         yield Path(place)
 
 
+@contextlib.contextmanager
+def _dkron(program: Path) -> Iterator[OtherCluster]:
+    with _directory() as place, Dkron(Path(program).resolve(), place) as cluster:
+        yield OtherCluster(cluster)
+
+
 def main() -> None:
     """Measure one after another, and print the table."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--dkron", type=Path, default=shutil.which("dkron"), metavar="PROGRAM")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--bursts", type=int, nargs="+", default=[300, 1000])
-    parser.add_argument("--calls", type=int, default=100)
+    parser.add_argument("--calls", type=int, default=400)
     parser.add_argument("--seconds", type=int, default=60)
     parser.add_argument("--kills", type=int, default=5)
     wanted = parser.parse_args()
     with _directory() as place:
         table = Table(place, wanted)
+        with contextlib.ExitStack() as stack:
+            contestants: dict[str, ByHand] = {
+                "CronCord": CronCord(stack.enter_context(fleet())).by_hand
+            }
+            if wanted.dkron:
+                contestants["Dkron"] = stack.enter_context(_dkron(wanted.dkron)).by_hand
+            table.by_hand(contestants | {"bare spawn": lambda script: partial(spawn, script, "0")})
         with fleet() as nodes:
             table.cluster("CronCord", CronCord(nodes))
         if wanted.dkron:
-            (place / "dkron").mkdir()
-            with Dkron(Path(wanted.dkron).resolve(), place / "dkron") as cluster:
-                table.cluster("Dkron", OtherCluster(cluster))
+            with _dkron(wanted.dkron) as cluster:
+                table.cluster("Dkron", cluster)
         if can_run():
             table.bursts("the system's cron", at_once.cron)
         table.bare()

@@ -14,7 +14,6 @@ Late is what the script notes as its first act, by its own clock, minus the nomi
 
 import argparse
 import contextlib
-import os
 import subprocess
 import threading
 import time
@@ -30,6 +29,7 @@ from stage import (
     machine,
     one_tick_a_second,
     say,
+    spawn,
     starts,
     tell,
 )
@@ -48,9 +48,7 @@ def crontab(script: Path, witness: Path) -> str:
 def spawn_each_second(script: Path, stop: threading.Event) -> None:
     """Start the script bare, once a second."""
     while not stop.wait(_until(SPAWN_PHASE)):
-        nominal = f"{int(time.time()) + SPAWN_PHASE:.1f}"
-        pid = os.posix_spawn("/bin/bash", ["bash", str(script), nominal], os.environ)
-        os.waitpid(pid, 0)
+        spawn(script, f"{int(time.time()) + SPAWN_PHASE:.1f}")
         time.sleep(0.05)
 
 

@@ -8,11 +8,10 @@ from this process.
 """
 
 import argparse
-import os
 import time
 from pathlib import Path
 
-from stage import WITNESS, Client, FleetNode, fleet, heading, machine, starts, tell
+from stage import WITNESS, Client, FleetNode, fleet, heading, machine, spawn, starts, tell
 
 PAUSE_SECONDS = 0.2
 
@@ -37,7 +36,7 @@ def bare(place: Path, calls: int) -> list[float]:
     script.write_text(WITNESS % witness)
     for number in range(calls):
         called.append(time.time())
-        os.waitpid(os.posix_spawn("/bin/bash", ["bash", str(script), str(number)], os.environ), 0)
+        spawn(script, str(number))
         time.sleep(PAUSE_SECONDS / 4)
     return [1000 * (s.at - at) for s, at in zip(starts(witness), called, strict=True)]
 

@@ -114,6 +114,11 @@ def _epoch(nominal: str) -> float:
     return datetime.fromisoformat(nominal).timestamp() if nominal else math.nan
 
 
+def spawn(script: Path, argument: str) -> None:
+    """Run a script bare, to its end."""
+    os.waitpid(os.posix_spawn("/bin/bash", ["bash", str(script), argument], os.environ), 0)
+
+
 def one_tick_a_second(node: FleetNode, witness: Path) -> None:
     """Create ten jobs that are due every ten seconds, one of them each second."""
     for second in range(10):
