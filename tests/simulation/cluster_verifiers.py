@@ -207,6 +207,8 @@ def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0
     spec = story.world.account.definition_of(row)
     lane = [o for o in verdict.others if not spec.target.every_node or o.target == row.target]
     late = (verdict.at - row.nominal_time).total_seconds()
+    # What waited when the clock was set back became due by the new time.
+    late = max(late, (verdict.at - row.due_at).total_seconds())
     in_window = late <= spec.misfire.window_seconds
     same = [run for run in _decided_with(story, verdict) if run.id != row.id]
     match row.reason:
