@@ -5,7 +5,7 @@ from croncord.domain.level import LEVEL
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, View
-from croncord.state.level_apply import held_by, hold_level, nodes_below, release_level
+from croncord.state.level_apply import held_by, hold_level, nodes_to_upgrade, release_level
 from croncord.state.state import ClusterState
 
 
@@ -31,7 +31,7 @@ class LevelView(View, frozen=True, kw_only=True):
 
 def level_view(state: ClusterState) -> LevelView:
     """Return the level and what keeps it from rising."""
-    below = [] if state.level >= LEVEL else nodes_below(state, LEVEL)
+    below = [] if state.level >= LEVEL else nodes_to_upgrade(state, LEVEL)
     return LevelView(
         agreed=state.level,
         newest=max(LEVEL, state.level),

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The cluster's level: who knows which, who holds it back, and raising it; see `croncord.domain.level`."""
 
+import re
 from datetime import datetime
 from typing import Final
 
@@ -39,6 +40,21 @@ def nodes_below(state: ClusterState, level: int) -> list[Node]:
     """Return the members that do not know a level, by name."""
     nodes = (state.nodes[name] for name in sorted(state.nodes))
     return [node for node in nodes if known_level(node) < level]
+
+
+def nodes_to_upgrade(state: ClusterState, level: int) -> list[Node]:
+    """Return the members whose release is too old for a level, by name. For people; no rule rests on it.
+
+    One that skipped a release tells its level only when the cluster has left level 1.
+    """
+    first = _numbers(FIRST_RELEASES[level - 1])
+    below = nodes_below(state, level)
+    return [node for node in below if node.level > 1 or _numbers(node.version) < first]
+
+
+def _numbers(version: str) -> list[int]:
+    """Return the release that a version is of, or is on the way to."""
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)[:3]]
 
 
 def held_by(state: ClusterState) -> str:
@@ -101,7 +117,7 @@ def check_level(state: ClusterState, command: Command) -> None:
     if needed <= state.level:
         return
     release = FIRST_RELEASES[needed - 1]
-    below = nodes_below(state, needed)
+    below = nodes_to_upgrade(state, needed)
     if below:
         names = join_names(f"{node.name} ({node.version or 'not heard of yet'})" for node in below)
         raise NeedsUpgrade(

@@ -26,6 +26,10 @@ def level(node):
     return node.get("/api/v1/cluster")["level"]["agreed"]
 
 
+def to_upgrade(node) -> list[str]:
+    return [each["name"] for each in node.get("/api/v1/cluster")["level"]["nodes_below"]]
+
+
 @EACH_RELEASE
 def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     first, second = fleet.followers()
@@ -51,9 +55,10 @@ def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet, release):
     first.post("/api/v1/cluster/hold-level")
     fleet.restart(old_leader, NOW)
     fleet.lead(first, old_leader)
+    wait_for(lambda: to_upgrade(first) == [second.name], PATIENCE, "the last old node to be named")
     fleet.restart(second, NOW)
     fleet.use(second)
-    assert level(second) == release.level
+    assert (level(second), to_upgrade(second)) == (release.level, [])
     fleet.restart(first, release)
     fleet.use(first, second)
     fleet.restart(old_leader, release)

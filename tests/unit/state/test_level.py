@@ -23,6 +23,7 @@ from croncord.state.level_apply import (
     held_by,
     hold_level,
     next_level,
+    nodes_to_upgrade,
     release_level,
 )
 from croncord.state.snapshot import decode_state, encode_state
@@ -99,6 +100,13 @@ def test_a_further_level_needs_nodes_that_say_that_they_know_it():
     assert raise_to(cluster, 3).refusal.code == "conflict"
     introduce(cluster, "n2", "0.3.0", level=3)
     assert raise_to(cluster, 3).value == 3
+
+
+def test_a_node_that_skipped_a_release_is_not_named_as_one_to_upgrade():
+    cluster = cluster_of(OLD, NEW, "0.3.0.dev352+g81025c5a", "0.10.0", "")
+    assert [each.name for each in nodes_to_upgrade(cluster.state, 3)] == ["n1", "n2", "n5"]
+    with pytest.raises(NeedsUpgrade, match=r"n2 \(0\.2\.0\), n5 "):
+        check_level(cluster.state, Paint(at=NOON, what=Outer(inner=Inner(speed=2))))
 
 
 def test_a_node_that_was_let_in_and_has_not_come_holds_the_level_back_until_it_is_removed():
