@@ -58,7 +58,7 @@ async def test_very_much_output_is_followed_until_the_reader_scrolls_up(desk_tab
     await desk_tab.holds("Follow", False)
     await script
     await desk_tab.until("document.getElementById(arguments[0])", f"L{MANY + 350}")
-    assert not await desk_tab.run(IN_VIEW, f"L{MANY + 350}")
+    await desk_tab.until(f"!{IN_VIEW}", f"L{MANY + 350}")  # WebKit scrolls a while after the wheel
     await desk_tab.wheel(".log", -9000)
     await desk_tab.until(f"{FIRST_IN_VIEW} < {MANY}")
     read = await desk_tab.run(FIRST_IN_VIEW)
