@@ -18,6 +18,10 @@ PYTHON_OF_DEBIAN_13 := 3.13
 # named at the end; a wrong result counts at once.
 PATIENT := --reruns 1 --only-rerun 'waited [0-9.]+ s for|never came to|Timeout|timed out'
 
+# Real nodes mostly wait, so each core takes a file of such tests. A thousand runs at once need the whole machine.
+ABREAST := -n $$(nproc) --dist loadfile
+ALONE   := tests/cluster/test_thousand_at_once.py
+
 # Units that start no process.
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service notify crontab importing))
 
@@ -43,13 +47,14 @@ simulation: $(VENV)/.tested
 	$(BIN)/python -m pytest -n $$(nproc) -m 'simulation and not slow'
 
 cluster: $(VENV)/.tested
-	$(BIN)/python -m pytest $(PATIENT) -m 'cluster and not slow'
+	$(BIN)/python -m pytest $(PATIENT) $(ABREAST) -m 'cluster and not browser and not slow' --ignore $(ALONE)
+	$(BIN)/python -m pytest $(PATIENT) -m 'cluster and not slow' $(ALONE)
 
 guard: $(VENV)/.tested
 	$(BIN)/python -m pytest -m guard
 
 hostile: $(VENV)/.tested
-	$(BIN)/python -m pytest -m hostile
+	$(BIN)/python -m pytest $(ABREAST) -m hostile
 
 pages: $(VENV)/.tested browser-tools
 	CRONCORD_REQUIRE_BROWSER=1 $(BIN)/python -m pytest $(PATIENT) -m 'browser and not slow'

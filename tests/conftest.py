@@ -44,7 +44,7 @@ def pytest_cmdline_main(config):
     """Spread the whole default run over all cores, where pytest-xdist is there, unless `-n` says else.
 
     What was chosen runs in this process. Tests with a mark of their own start real nodes, or compare
-    costs: one at a time.
+    costs: the Makefile says which of them bear others beside them.
     """
     is_whole = config.args_source is config.ArgsSource.TESTPATHS
     is_default = config.getoption("markexpr") in config.getini("addopts")

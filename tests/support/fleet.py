@@ -22,12 +22,21 @@ TOKEN = "fleet-token-0123456789"
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports that nobody listens on right now."""
+    """Return ports that nobody listens on right now, and that no test beside this one is given.
+
+    A node's ports are free while it is down, and it needs them again.
+    """
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = []
     with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
+        while len(ports) < count:
+            probe = stack.enter_context(socket.socket())
+            probe.bind(("127.0.0.1", 0))
+            port = probe.getsockname()[1]
+            if port // 2 % workers == worker:  # Linux offers odd ports first
+                ports.append(port)
+    return ports
 
 
 class Answer:
