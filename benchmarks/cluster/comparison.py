@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Protocol
 
 import at_once
+import psutil
 from dkron import Dkron
 from failover import WATCHED_SECONDS, kill_leader
 from lateness import spawn_each_second
@@ -32,6 +33,8 @@ from stage import Client, Fleet, Start, fleet, machine, one_tick_a_second, say, 
 from system_cron import can_run
 
 PAUSE_SECONDS = 0.2
+CALM_PERCENT = 20
+CALM_SECONDS_MAX = 60
 CYCLE = 10
 """Jobs that are due every ten seconds, one of them each second."""
 
@@ -134,6 +137,7 @@ class Table:
         self._place, self._wanted = place, wanted
         self._rows: dict[str, dict[str, str]] = {}
         self._who: list[str] = []
+        self._bares: dict[int, list[float]] = {}
         self._lots = 0
 
     def put(self, row: str, who: str, text: str) -> None:
@@ -169,9 +173,10 @@ class Table:
     def bursts(self, who: str, burst: Callable[[Path, int], Sequence[Start]]) -> None:
         """Measure each burst beside a bare one."""
         for count in self._wanted.bursts:
-            ratios, bares = [], []
+            ratios, bares = [], self._bares.setdefault(count, [])
             for _ in range(self._wanted.rounds):
                 place = self._fresh()
+                _wait_until_calm()
                 bares.append(_last(at_once.bare(place, count)))
                 ratios.append(_last(burst(place, count)) / bares[-1])
             row = f"{count} due at once, last start"
@@ -212,12 +217,21 @@ class Table:
         return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
+def _wait_until_calm() -> None:
+    """Let the results of the last burst be written: a bare spawn beside that would flatter the next."""
+    for _ in range(CALM_SECONDS_MAX):
+        if psutil.cpu_percent(1) < CALM_PERCENT:
+            return
+    say("the machine does not come to rest: the next ratio is too small")
+
+
 def _last(found: Sequence[Start]) -> float:
     return max(start.late_ms for start in found) / 1000
 
 
 def _span(values: Sequence[float]) -> str:
-    low, high = f"{min(values):.1f}", f"{max(values):.1f}"
+    ends = min(values), max(values)
+    low, high = (f"{it:.1f}" if it < math.inf else f"over {WATCHED_SECONDS:.0f}" for it in ends)
     return low if low == high else f"{low} to {high}"
 
 
