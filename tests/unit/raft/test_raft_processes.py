@@ -3,22 +3,16 @@
 import itertools
 import json
 import signal
-import socket
 import subprocess
 import sys
 import time
 from pathlib import Path
 
 import pytest
+from fleet import free_ports
 
 MEMBER = Path(__file__).with_name("raft_member.py")
 pytestmark = pytest.mark.cluster
-
-
-def free_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
 
 
 class Member:
@@ -71,7 +65,8 @@ class Member:
 
 @pytest.fixture
 def members(tmp_path):
-    addresses = {name: f"127.0.0.1:{free_port()}" for name in ("ada", "bob", "cyd")}
+    ports = dict(zip(("ada", "bob", "cyd"), free_ports(3), strict=True))
+    addresses = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
     nodes = {name: Member(name, tmp_path, addresses) for name in addresses}
     yield nodes
     for node in nodes.values():
