@@ -29,7 +29,7 @@ from croncord.raft.engine.proposals import Proposal, Sequel
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.engine_thread import EngineThread
 from croncord.raft.wire.resolve import is_loopback
-from croncord.state.commands import AnyCommand, TriggerRun, encode_command
+from croncord.state.commands import AnyCommand, ClaimRuns, TriggerRun, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal
 from croncord.state.image import decode_image
 from croncord.state.level_apply import check_level
@@ -323,9 +323,10 @@ class RaftReplica:
         own = self._applier.applied_index + 1
         if not isinstance(command, TriggerRun) or not self._engine.is_free(own):
             return None
-        following = [encode_command(each) for each in self._what_follows(command)]
-        entries = tuple(seal(os.urandom(REQUEST_ID_BYTES), each) for each in following)
-        return Sequel(entries, own + 1) if entries else None
+        following = self._what_follows(command)
+        entries = tuple(seal(os.urandom(REQUEST_ID_BYTES), encode_command(it)) for it in following)
+        node = next((it.node for it in following if isinstance(it, ClaimRuns)), "")
+        return Sequel(entries, own + 1, node) if entries else None
 
     # -- from the engine ---------------------------------------------------------------------
 

@@ -115,6 +115,6 @@ class Durable(Replicate, Append):
 
     def _send_first(self) -> None:
         """Let the other disks work while this one does: also for what others forwarded."""
-        if self.role == LEADER and self.has_unsent():
-            self.send_appends()
+        if self.role == LEADER:
+            self.send_news()
         self.transport.flush()

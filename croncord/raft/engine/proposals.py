@@ -14,7 +14,7 @@ from typing import NamedTuple
 from pysyncobj.node import Node
 
 from croncord.raft.engine.handover import HandOver
-from croncord.raft.engine.pysyncobj_base import LEADER, REGULAR, Message, PySyncObjBase
+from croncord.raft.engine.pysyncobj_base import LEADER, REGULAR, Errand, Message, PySyncObjBase
 from croncord.state.envelope import request_id_of
 
 FORWARD_BYTES = 1024 * 1024
@@ -27,6 +27,8 @@ class Sequel(NamedTuple):
     entries: tuple[bytes, ...]
     at: int
     """Where it has to be in the log: what it rests on is the state before the other one."""
+    node: str = ""
+    """Who acts on it."""
 
 
 class Proposal:
@@ -115,9 +117,15 @@ class Proposals(HandOver):
         if self.role == LEADER:
             if self.accepts_commands:
                 for proposal in self._claimed():
-                    self._append_command(proposal.entry, proposal.sequel)
+                    self._append_own(proposal)
         elif leader in self.connected:
             self._forward(leader)
+
+    def _append_own(self, proposal: Proposal) -> None:
+        after, sequel = self.log.last_index, proposal.sequel
+        self._append_command(proposal.entry, sequel)
+        if sequel is not None and self.log.last_index > after + 1:
+            self.errand = Errand(sequel.node, after, self.log.last_index)
 
     def _append_command(self, entry: bytes, sequel: Sequel | None = None) -> None:
         self.log.add(REGULAR + entry, self.log.last_index + 1, self.term)

@@ -13,7 +13,7 @@ import _socket
 import math
 import socket
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from pysyncobj import SyncObj, SyncObjConf, syncobj
 from pysyncobj.node import Node
@@ -22,6 +22,14 @@ from pysyncobj.version import VERSION
 from croncord.errors import CronCordError
 from croncord.raft.entrylog import EntryLog
 from croncord.raft.snapshotfile import SnapshotStore
+
+
+class Errand(NamedTuple):
+    """Entries of a leader's own that one other node acts on, and that nobody else waits for."""
+
+    node: str
+    after: int
+    last: int
 
 
 class Machine(Protocol):
@@ -97,6 +105,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         """When a live leader last spoke to this node, on the engine's clock."""
         self.awaited_index = 0
         """As leader, the newest entry that another node is to act on as soon as it is committed."""
+        self.errand: Errand | None = None
         self.prepare()
         super().__init__(me, list(peers), conf, nodeClass=Node, transport=transport)
         self.election_deadline = self.now() + self.election_timeout()

@@ -92,6 +92,24 @@ class Replicate(PySyncObjBase):
             elif self.transport.pending(node) <= UNSENT_BYTES_MAX:
                 self._send_to(node)
 
+    def send_news(self) -> None:
+        """Send what is unsent. That an errand is agreed is told to its node alone.
+
+        The others would all apply it while that one starts a script; they hear of it with the next append,
+        read or heartbeat.
+        """
+        if (node := self._errand_runner()) is not None:
+            self.sent_commit = self.commit_index
+            self._send_to(node)
+        if self.has_unsent():
+            self.send_appends()
+
+    def _errand_runner(self) -> Node | None:
+        errand = self.errand
+        if errand is None or (errand.after, errand.last) != (self.sent_commit, self.commit_index):
+            return None
+        return next((node for node in self.connected if node.id == errand.node), None)
+
     def heading(self) -> Message:
         """Return what every append carries."""
         return {

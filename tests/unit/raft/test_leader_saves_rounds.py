@@ -24,12 +24,12 @@ async def test_a_leader_decides_from_its_own_copy_as_long_as_it_leads(group):
     assert list(leader.state.jobs) == ["known"]
 
 
-def let_assignments_follow(replica):
+def let_assignments_follow(replica, node="ada"):
     def assign(asked):  # as the dispatcher does, while its node leads
         if replica.status().role != "leader":
             return ()
-        given = Assignment(run_id=asked.run_id, attempt=1, node="ada")
-        claim = ClaimRuns(at=asked.at, node="ada", claims=(Claim(run_id=asked.run_id, attempt=1),))
+        given = Assignment(run_id=asked.run_id, attempt=1, node=node)
+        claim = ClaimRuns(at=asked.at, node=node, claims=(Claim(run_id=asked.run_id, attempt=1),))
         return AssignRuns(at=asked.at, term=replica.status().term, assignments=(given,)), claim
 
     replica.agree_along(assign)
@@ -59,3 +59,57 @@ async def test_nothing_follows_a_request_that_another_change_came_before(group):
     await asyncio.gather(*changes)
     await group.digests()
     assert seen == ["PutJob", "PutJob", "TriggerRun"]
+
+
+@pytest.fixture
+async def silent_group(group):
+    """A group whose leader sends no heartbeat within a test, once it is elected."""
+    await group.digests()
+    for replica in group.replicas.values():
+        conf = replica._engine._engine.conf
+        conf.raftMinTimeout = conf.leaderFallbackTimeout = conf.connectionTimeout = 600
+        conf.raftMaxTimeout, conf.appendEntriesPeriod = 700, 500
+    await group.digests()
+    return group
+
+
+async def ask_for_a_run(group, asked, node):
+    """Have a run agreed for a node; returns the index of its claim."""
+    leader = await group.leader()
+    let_assignments_follow(leader, node)
+    await leader.propose(put("job"), timeout_seconds=20)
+    await group.digests()
+    before = leader.status().applied_index
+    await asked.propose(
+        TriggerRun(at=put("job").at, job_id="job", run_id="run"), timeout_seconds=20
+    )
+    return before + 3
+
+
+async def test_a_claim_is_told_to_its_node_first_and_to_whoever_reads(silent_group):
+    leader = await silent_group.leader()
+    runner, other = (it for it in silent_group.replicas.values() if it is not leader)
+    claimed = await ask_for_a_run(silent_group, leader, runner.status().name)
+    await silent_group.until(lambda: runner.status().applied_index == claimed)
+    await asyncio.sleep(0.2)
+    assert other.status().applied_index == claimed - 3
+    await other.barrier(timeout_seconds=20)
+    assert other.state.digest() == leader.state.digest()
+
+
+@pytest.mark.parametrize("case", ["asked of a follower", "for a worker"])
+async def test_a_claim_that_others_wait_for_is_told_to_all(silent_group, case):
+    leader = await silent_group.leader()
+    runner, other = (it for it in silent_group.replicas.values() if it is not leader)
+    asked, node = (leader, "dan") if case == "for a worker" else (other, runner.status().name)
+    claimed = await ask_for_a_run(silent_group, asked, node)
+    await silent_group.until(lambda: other.status().applied_index == claimed)
+    assert len(await silent_group.digests()) == 1
+
+
+async def test_the_next_heartbeat_tells_the_others_of_a_claim(group):
+    leader = await group.leader()
+    runner, other = (it for it in group.replicas.values() if it is not leader)
+    claimed = await ask_for_a_run(group, leader, runner.status().name)
+    await group.until(lambda: other.status().applied_index >= claimed)
+    assert len(await group.digests()) == 1
