@@ -6,14 +6,16 @@ built, or does not run on this machine, every script gets the other.
 
 import asyncio
 import contextlib
+import fcntl
 import importlib.util
+import itertools
 import marshal
 import platform
 import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
@@ -45,6 +47,7 @@ class Launcher:
         self._forker = Forker([python, "-I", "-S", "-X", "utf8", str(_ZYGOTE)])
         self._compiled: Forker | None = None
         self._code: IO[bytes] | None = None
+        self._latches = itertools.count()
 
     @property
     def pid(self) -> int:
@@ -62,19 +65,35 @@ class Launcher:
             self._compiled = Forker([str(PROGRAM), str(code), python], [code])
             await self._compiled.start()
 
-    def ask(self, directory: str, cgroup: str = "", *plan: str) -> Answer:
-        """Ask for a shim, from the thread that wrote its directory; `plan` is that of the order."""
-        compiled = self._compiled
-        if not plan or compiled is None:
-            return partial(self._forker.answer, self._forker.ask(directory, cgroup))
-        number = compiled.ask(directory, cgroup, *plan)
+    def ask(self, directory: str, cgroup: str = "") -> Answer:
+        """Ask for a shim of Python, from the thread that wrote its directory."""
+        return partial(self._forker.answer, self._forker.ask(directory, cgroup))
+
+    @contextlib.contextmanager
+    def ask_ahead(
+        self, directory: str, cgroup: str, plan: Sequence[str]
+    ) -> Iterator[Answer | None]:
+        """Have a compiled shim forked while its directory is written; None when there can be none.
+
+        It looks for the directory once this is left, or this program is gone: it waits for the lock on one
+        byte of the file with the code, its latch. Await the answer also when the writing failed.
+        """
+        compiled, code, latch = self._compiled, self._code, next(self._latches)
+        if not plan or compiled is None or code is None or not _lock(code, latch):
+            yield None
+            return
 
         async def answer() -> Meta | None:
             with contextlib.suppress(Declined):
                 return await compiled.answer(number)
             return await self.ask(directory, cgroup)()
 
-        return answer
+        try:
+            number = compiled.ask(directory, cgroup, str(latch), *plan)
+            yield answer
+        finally:
+            if not code.closed:
+                fcntl.lockf(code, fcntl.LOCK_UN, 1, latch)
 
     async def stop(self) -> None:
         """End them; shims and scripts go on."""
@@ -117,6 +136,14 @@ def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
     except UnicodeEncodeError:
         return False
     return size <= REQUEST_BYTES
+
+
+def _lock(file: IO[bytes], byte: int) -> bool:
+    try:
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, byte)
+    except OSError:  # a file system without locks
+        return False
+    return True
 
 
 def _runs_here() -> bool:

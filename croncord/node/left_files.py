@@ -43,12 +43,13 @@ _CREATE = os.O_CREAT | os.O_WRONLY | os.O_TRUNC
 _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
-async def keep_files(logs: ScriptOutputs, key: LogKey, directory: Path) -> tuple[RunFiles, str]:
+async def keep_files(
+    logs: ScriptOutputs, key: LogKey, directory: Path, order: Mapping[str, Any]
+) -> tuple[RunFiles, str]:
     """Store what the script left; returns what is known of it, and a sentence for the run's row.
 
     Repeating it gives the same. The result of a run does not wait for a store that refuses.
     """
-    order = rundir.read_json(str(directory), rundir.ORDER) or {}
     if not _left_something(order.get("files")):  # a daemon of an earlier release gave no directory
         return NO_FILES, ""
     try:

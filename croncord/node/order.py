@@ -14,6 +14,7 @@ machine's monotonic clock), `files` (the directory whose files are kept, null fo
 # ruff: noqa: PTH101, PTH102, PTH104
 
 import contextlib
+import errno
 import json
 import os
 import posixpath
@@ -21,8 +22,9 @@ import pwd
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Mapping
-from pathlib import Path, PurePath
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from croncord.frames import END, encode_frame
@@ -111,22 +113,26 @@ class WrittenOrder(NamedTuple):
 
 
 def write_order(
-    runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
+    runs: Path,
+    request: LaunchRequest,
+    prepared_ms: int,
+    groups: CgroupRoot = NO_GROUPS,
+    foretell: Callable[[WrittenOrder], object] = lambda _: None,
 ) -> WrittenOrder:
     """Write everything the shim needs; the directory gets its name when it is complete.
 
-    Blocks. Raises StartRefused when this machine cannot run the script, OSError when the disk
-    cannot take it.
+    `foretell` hears what will be written before the disk does. Blocks. Raises StartRefused when this
+    machine cannot run the script, OSError when the disk cannot take it.
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"limits.cpu_percent cannot be held on this node: {groups.lacking}")
     account = find_account(request.user)
     prepared = prepare_script(request.script)
     name = directory_name(request.key)
-    directory, draft = f"{runs}/{name}", _fresh(runs, request.key)
-    os.chmod(draft, 0o711 if account.is_other else 0o700)
-    script = _place_script(draft, directory, account, prepared.content)
-    files = _place_files(draft, directory, script, account, request)
+    directory = f"{runs}/{name}"
+    homes = _homes(runs, directory, account, request)
+    script = f"{homes.script or directory}/{rundir.SCRIPT}"
+    files = {it: f"{homes.files or directory}/{path}" for it, path in _named_files(request).items()}
     environment = _environment(request, account) | files
     home = environment["HOME"]
     order = {
@@ -159,12 +165,41 @@ def write_order(
         "files_bytes": request.files_bytes,
         "group": groups.places(name, _roles(request)),
     }
-    _write(f"{draft}/{rundir.ORDER}", json.dumps(order).encode(), 0o600)
-    if request.secrets:
-        secrets = json.dumps(dict(request.secrets)).encode()
-        _write(f"{draft}/{rundir.SECRETS}", secrets, 0o600)
-    os.rename(draft, directory)
-    return WrittenOrder(directory, order)
+    foretell(written := WrittenOrder(directory, order))
+
+    def write_directory() -> None:
+        draft = _fresh(runs, request.key)
+        _write(f"{draft}/{rundir.ORDER}", json.dumps(order).encode(), 0o600)
+        if request.secrets:
+            _write(f"{draft}/{rundir.SECRETS}", json.dumps(dict(request.secrets)).encode(), 0o600)
+        if homes.script:  # the bytes that ran stay here too
+            _write(f"{draft}/{rundir.SCRIPT}", prepared.content, 0o500)
+        else:
+            _place_script(draft, account, prepared.content)
+            _place_files(draft, account, request)
+        os.rename(draft, directory)
+
+    try:
+        if homes.script:
+            _place_script(homes.script, account, prepared.content)
+            os.chown(homes.script, account.uid, account.gid)
+            _place_files(homes.files, account, request)
+        _again_after_hiccup(write_directory)
+    except OSError:
+        for home in filter(None, homes):
+            _remove_tree(Path(home))
+        raise
+    return written
+
+
+def _again_after_hiccup(write: Callable[[], None]) -> None:
+    """Write, if need be twice: a disk that refuses once costs no run."""
+    try:
+        write()
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        write()
 
 
 def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
@@ -256,52 +291,54 @@ def _write(path: str | Path, content: bytes, mode: int) -> None:
         os.close(descriptor)
 
 
-def _place_script(draft: str, directory: str, account: Account, content: bytes) -> str:
-    """Write the script where its user can read it; returns the path it will have."""
-    written, script = f"{draft}/{rundir.SCRIPT}", f"{directory}/{rundir.SCRIPT}"
-    _write(written, content, 0o500)
-    if not account.is_other:
-        return script
-    if _is_open_to_all(Path(draft)):
-        os.chown(written, account.uid, account.gid)
-        return script
-    # The data directory is closed to that user: the bytes that ran stay here, a copy goes there.
-    place = Path(_directory_outside(directory))
-    _write(place / rundir.SCRIPT, content, 0o500)
-    for path in (place / rundir.SCRIPT, place):
-        os.chown(path, account.uid, account.gid)
-    return str(place / rundir.SCRIPT)
+class _Homes(NamedTuple):
+    """Where a user who cannot come to the data directory finds things; empty for all others."""
+
+    script: str = ""
+    files: str = ""
+    """Not beside the script: where its user may rename things, this program changes no owners."""
 
 
-def _directory_outside(directory: str) -> str:
-    return tempfile.mkdtemp(prefix=f"croncord-{posixpath.basename(directory)}-")
+def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest) -> _Homes:
+    if not account.is_other or _is_open_to_all(runs):
+        return _Homes()
+    outside = partial(tempfile.mkdtemp, prefix=f"croncord-{posixpath.basename(directory)}-")
+    return _Homes(outside(), "" if request.files_bytes is None else outside())
 
 
-def _place_files(
-    draft: str, directory: str, script: str, account: Account, request: LaunchRequest
-) -> dict[str, str]:
-    """Make the directories of files; returns the variables that name them."""
+def _place_script(here: str, account: Account, content: bytes) -> None:
+    _write(script := f"{here}/{rundir.SCRIPT}", content, 0o500)
+    if account.is_other:
+        os.chown(script, account.uid, account.gid)
+        os.chmod(here, 0o711)  # noqa: S103  its user has to pass
+
+
+def _named_files(request: LaunchRequest) -> dict[str, str]:
+    """Return the variables that name files, with their paths below the place of them all."""
     if request.files_bytes is None:
         return {}
-    here = draft
-    if script != f"{directory}/{rundir.SCRIPT}":
-        # Not beside the script: where its user may rename things, this program changes no owners.
-        here = directory = _directory_outside(directory)
-        Path(here).chmod(0o711)
-    os.mkdir(f"{here}/{rundir.FILES}", 0o700)
     told = {"CRONCORD_FILES": rundir.FILES}
     if request.upstream_files:
-        shutil.move(request.upstream_files, Path(here, rundir.UPSTREAM))
         told["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
     if request.given_files:
-        shutil.move(request.given_files, Path(here, rundir.GIVEN))
-        for file in Path(here, rundir.GIVEN).glob("*/*"):
-            told[file.parent.name] = str(file.relative_to(here))
+        for file in request.given_files.glob("*/*"):
+            told[file.parent.name] = f"{rundir.GIVEN}/{file.parent.name}/{file.name}"
+    return told
+
+
+def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
+    if request.files_bytes is None:
+        return
+    os.mkdir(f"{here}/{rundir.FILES}", 0o700)
+    found = {rundir.UPSTREAM: request.upstream_files, rundir.GIVEN: request.given_files}
+    for name, source in found.items():
+        if source:
+            shutil.move(source, Path(here, name))
     if account.is_other:
-        for name in {PurePath(name).parts[0] for name in told.values()}:
+        os.chmod(here, 0o711)  # noqa: S103  as for the script
+        for name in (rundir.FILES, *filter(found.get, found)):
             for path in (*Path(here, name).rglob("*"), Path(here, name)):
                 os.chown(path, account.uid, account.gid)
-    return {variable: f"{directory}/{name}" for variable, name in told.items()}
 
 
 def _is_open_to_all(directory: Path) -> bool:

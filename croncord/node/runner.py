@@ -6,7 +6,6 @@ back finds its attempts there. See `croncord.node.rundir` for what lies in one.
 
 import asyncio
 import contextlib
-import errno
 import logging
 import sys
 from collections.abc import Coroutine, Iterable
@@ -19,6 +18,7 @@ from croncord.domain.run import Run, milliseconds
 from croncord.errors import Conflict, NotFound
 from croncord.node import order, rundir
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.forker import Meta
 from croncord.node.launcher import Answer, Launcher, plan_of
 from croncord.node.orphaned_attempt import plain_result
 from croncord.node.rundir import StartRefused
@@ -223,16 +223,26 @@ class ProcessRunner:
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
         """Write its directory and ask for its shim, without a way through the loop in between."""
-        write = partial(order.write_order, self._runs, request, now_ms, self._groups)
+        early: Answer | None = None
+
+        def foretell(written: order.WrittenOrder) -> None:
+            nonlocal early
+            cgroup = order.cgroup_path(request, written.order)
+            plan = plan_of(written.order, has_secrets=bool(request.secrets))
+            early = writing.enter_context(self._forker.ask_ahead(written.directory, cgroup, plan))
+
         try:
-            written = write()
+            with contextlib.ExitStack() as writing:
+                written = order.write_order(self._runs, request, now_ms, self._groups, foretell)
+                supervision.order = written.order
+                supervision.open_spool()
         except OSError as error:
-            if error.errno != errno.EIO:
+            if early is None:
                 raise
-            written = write()  # a disk that hiccuped once costs no run
-        supervision.open_spool()
-        plan = plan_of(written.order, has_secrets=bool(request.secrets))
-        return self._forker.ask(written.directory, order.cgroup_path(request, written.order), *plan)
+            return partial(_answer_after_failure, early, error)
+        return early or self._forker.ask(
+            written.directory, order.cgroup_path(request, written.order)
+        )
 
     async def _keep_awake(self) -> None:
         while True:
@@ -276,6 +286,14 @@ class ProcessRunner:
 
     def _directory(self, key: LogKey) -> Path:
         return self._runs / order.directory_name(key)
+
+
+async def _answer_after_failure(answer: Answer, error: OSError) -> Meta:
+    """Raise why a directory was not written, unless its shim found it whole all the same."""
+    with contextlib.suppress(StartRefused):
+        if (meta := await answer()) is not None:
+            return meta
+    raise error
 
 
 def _names(key: LogKey) -> tuple[int, str]:

@@ -75,6 +75,8 @@ class Supervision:
         self._excerpt = Excerpt()
         self._log = LogInfo()
         self.shim = ShimHandle(key, directory)
+        self.order: dict[str, Any] = {}
+        """Read from its directory, unless who wrote it says it."""
 
     @property
     def progress(self) -> float | None:
@@ -93,6 +95,7 @@ class Supervision:
         Raises OSError. Whoever calls this also calls `close`, whatever happens.
         """
         spool = self.open_spool()
+        self.order = self.order or rundir.read_json(str(self._directory), rundir.ORDER) or {}
         note = ""
         try:
             await self._follow(spool)
@@ -105,7 +108,7 @@ class Supervision:
             # Its shim went on watching; it cannot know who ended the script.
             signalled_ms = milliseconds(self.shim.forced_at)
             result |= {"outcome": "killed", "signalled_ms": signalled_ms}
-        files, left_out = await keep_files(self._logs, self.key, self._directory)
+        files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
         note = "; ".join(part for part in (note, left_out) if part)
         end = process_end(self.key, result, note, self._messages.end())
         return msgspec.structs.replace(
@@ -130,12 +133,11 @@ class Supervision:
                 return
 
     async def _hand_over(self, spool: Spool) -> None:
-        order = rundir.read_json(str(self._directory), rundir.ORDER) or {}
-        started_at = _instant(order.get("prepared_ms", 0))
+        started_at = _instant(self.order.get("prepared_ms", 0))
         opening = functools.partial(self._logs.open, self.key, started_at=started_at)
         at = await self._patiently(opening)
         await self._listen_again(spool, at)
-        result = self._written_result()
+        result = self._written_result() if at else None
         if result is None or not spool.ends_at(at, result):
             await self._copy(spool, at)
         self._log = await self._patiently(functools.partial(self._logs.close, self.key))

@@ -26,8 +26,13 @@ def run_directory(parent, files, *, bytes_max=MEGABYTE, uid=None):
     return parent
 
 
+async def keep(logs, key, directory):
+    """Keep the files of an attempt by the order in its directory."""
+    return await keep_files(logs, key, directory, rundir.read_json(str(directory), rundir.ORDER))
+
+
 async def leave(logs, key, files, **limits):
     """Keep files of an attempt; returns what its result says of them."""
     with tempfile.TemporaryDirectory() as directory:
-        kept, _ = await keep_files(logs, key, run_directory(Path(directory) / "1", files, **limits))
+        kept, _ = await keep(logs, key, run_directory(Path(directory) / "1", files, **limits))
     return kept

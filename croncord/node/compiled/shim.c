@@ -329,6 +329,15 @@ static void note_main(void) {
     if (write_draft(draft, text)) rename(draft, "main"); /* only a help for the case that this is killed */
 }
 
+/* The daemon holds the latch while it writes the directory. */
+static bool enter_directory(struct request *it) {
+    struct flock latch = {.l_type = F_RDLCK, .l_whence = SEEK_SET, .l_start = it->latch, .l_len = 1};
+    if (fcntl(common.code, F_SETLKW, &latch) != 0) return false;
+    latch.l_type = F_UNLCK;
+    fcntl(common.code, F_SETLK, &latch);
+    return chdir(it->directory) == 0;
+}
+
 static bool open_files(void) {
     struct sockaddr_un control = {.sun_family = AF_UNIX, .sun_path = "control"};
     run.order = open("order", O_RDONLY | O_CLOEXEC); /* a script may remove it before Python wants it */
@@ -403,7 +412,7 @@ void become_shim(struct request *it) {
     prctl(PR_SET_NAME, "croncord-shim", 0, 0, 0);
     snprintf(meta, sizeof meta, "{\"boot\": \"%s\", \"pid\": %d, \"started\": %lld}", common.boot_id, getpid(),
              start_tick(getpid()));
-    if (chdir(it->directory) != 0 || !take(meta) || !open_files()) {
+    if (!enter_directory(it) || !take(meta) || !open_files()) {
         char detail[256];
         if (errno == EEXIST) _exit(1); /* somebody else decided about it */
         snprintf(detail, sizeof detail, "its directory cannot be used: %s", strerror(errno));

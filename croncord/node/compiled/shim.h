@@ -11,6 +11,7 @@ struct request {
     const char *id, *directory, *cgroup, *workdir, *script; /* cgroup: empty for none */
     double not_before, timeout_seconds;                      /* below 0: no limit */
     long long head_bytes;
+    off_t latch; /* see `ask_ahead` in `launcher.py` */
     mode_t umask;
     bool is_other; /* whether the script's process has to change its user */
     uid_t uid;

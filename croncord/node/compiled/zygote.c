@@ -60,24 +60,24 @@ static bool parse(char *text, size_t length, struct request *it) {
     static char *fields[FIELDS_MAX + 1];
     size_t count = 0;
     for (char *at = text; at < text + length && count < FIELDS_MAX; at += strlen(at) + 1) fields[count++] = at;
-    if (count < 7 || text[length - 1] != 0) return false;
-    *it = (struct request){.id = fields[0], .directory = fields[1], .cgroup = fields[2], .workdir = fields[3],
-                           .script = fields[4]};
+    if (count < 8 || text[length - 1] != 0) return false;
+    *it = (struct request){.id = fields[0], .directory = fields[1], .cgroup = fields[2], .latch = atoll(fields[3]),
+                           .workdir = fields[4], .script = fields[5]};
     long long arguments, umask, uid, gid;
     int end;
-    if (sscanf(fields[5], "%lf %lf %lld %lld %lld %lld %lld%n", &it->not_before, &it->timeout_seconds,
+    if (sscanf(fields[6], "%lf %lf %lld %lld %lld %lld %lld%n", &it->not_before, &it->timeout_seconds,
                &it->head_bytes, &umask, &arguments, &uid, &gid, &end) != 7)
         return false;
     it->umask = (mode_t)umask;
     it->is_other = uid >= 0;
     it->uid = (uid_t)uid;
     it->gid = (gid_t)gid;
-    for (char *at = fields[5] + end; *at && it->group_count < GROUPS_MAX;)
+    for (char *at = fields[6] + end; *at && it->group_count < GROUPS_MAX;)
         it->groups[it->group_count++] = (gid_t)strtoll(at, &at, 10);
     /* Both lists end with NULL: the field between them is empty and makes room for that. */
-    if (arguments < 1 || 6 + (size_t)arguments >= count) return false;
-    fields[6 + arguments] = fields[count] = NULL;
-    it->argv = fields + 6;
+    if (arguments < 1 || 7 + (size_t)arguments >= count) return false;
+    fields[7 + arguments] = fields[count] = NULL;
+    it->argv = fields + 7;
     it->environment = it->argv + arguments + 1;
     return true;
 }

@@ -9,13 +9,12 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
-from left_files import MEGABYTE, leave, run_directory
+from left_files import MEGABYTE, keep, leave, run_directory
 
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import GivenFiles, Run, RunFiles
 from croncord.errors import StoreError
 from croncord.node import left_files, order
-from croncord.node.left_files import keep_files
 from croncord.ports import LogKey
 from croncord.run_files import StoredFiles
 
@@ -47,7 +46,7 @@ async def contents(logs, key, files):
 
 
 async def kept(logs, directory, key=KEY):
-    files, told = await keep_files(logs, key, directory)
+    files, told = await keep(logs, key, directory)
     return files, told, await contents(logs, key, files)
 
 
@@ -151,7 +150,7 @@ async def test_a_storing_that_was_broken_off_goes_on_with_the_same_bytes(
 
     monkeypatch.setattr(memory_logs, "append", dying)
     with pytest.raises(asyncio.CancelledError):
-        await keep_files(memory_logs, KEY, directory)
+        await keep(memory_logs, KEY, directory)
     (directory / "files" / "small").write_bytes(b"after!")
     assert (await kept(memory_logs, directory))[2] == left
     assert appended[3] > 0
@@ -162,10 +161,10 @@ async def test_files_that_a_restart_of_the_machine_may_have_cut_short_are_not_ke
 ):
     directory = run_directory(tmp_path / "run", {"a": b"1"})
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")
-    told = (await keep_files(memory_logs, KEY, directory))[1]
+    told = (await keep(memory_logs, KEY, directory))[1]
     assert told.endswith("could not be kept: the machine was restarted before they were")
     monkeypatch.undo()
-    await keep_files(memory_logs, KEY, directory)
+    await keep(memory_logs, KEY, directory)
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")
     assert (await kept(memory_logs, directory))[2] == {"a": b"1"}, "packed, and safe on disk"
 
@@ -177,7 +176,7 @@ async def test_a_store_that_refuses_them_does_not_hold_up_the_result(
         raise StoreError("the disk is full")
 
     monkeypatch.setattr(memory_logs, "open", refuse)
-    files, told = await keep_files(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
+    files, told = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
     assert files == RunFiles()
     assert told == "the files that it left could not be kept: the disk is full"
 

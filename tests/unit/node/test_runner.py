@@ -447,13 +447,13 @@ async def test_what_a_script_told_before_the_daemon_restarted_is_not_forgotten(b
 
 
 async def test_a_disk_that_refuses_one_write_costs_no_run(bench, monkeypatch):
-    write, refused = order.write_order, iter([OSError(errno.EIO, "Input/output error")])
+    write, refused = order._write, iter([OSError(errno.EIO, "Input/output error")])
 
     def hiccup(*arguments):
         if error := next(refused, None):
             raise error
         return write(*arguments)
 
-    monkeypatch.setattr(order, "write_order", hiccup)
+    monkeypatch.setattr(order, "_write", hiccup)
     _, end = await bench.run("exit 3")
     assert end.exit_code == 3
