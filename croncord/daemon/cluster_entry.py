@@ -198,8 +198,12 @@ class MembershipWatch:
     def start(self) -> None:
         """Look at every change from now on."""
         self._replica.on_status_change(lambda _status: self._look())
-        self._replica.subscribe(lambda *_applied: self._look())
+        self._replica.subscribe(self._on_applied)
         self._look()
+
+    def _on_applied(self, *_applied: object) -> None:
+        if self._replica.state.nodes.digest != self._told[0]:
+            self._look()
 
     def _look(self) -> None:
         if self._is_removed:

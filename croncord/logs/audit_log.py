@@ -23,7 +23,7 @@ from croncord.domain.run import milliseconds
 from croncord.errors import FieldError, Invalid, StoreError
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
-from croncord.logs.keys import pack_number, unpack_number, with_check, without_check
+from croncord.logs.keys import day_of, pack_number, with_check, without_check
 
 KEPT_DAYS: Final = 400
 """Entries older than that are deleted: a year and what an auditor is late."""
@@ -37,7 +37,6 @@ _SWEPT_AT_ONCE: Final = 1000
 _TABLE = "entry"
 _KEY_BYTES = 16
 _AFTER_ALL = b"\xff" * (_KEY_BYTES + 1)
-_MILLISECOND = timedelta(milliseconds=1)
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(AuditEntry)
 _log = logging.getLogger(__name__)
@@ -95,8 +94,7 @@ class AuditLog(DayStore[AuditEntry]):
 
     @staticmethod
     def _day_of(key: bytes) -> str:
-        at = datetime.fromtimestamp(0, UTC) + unpack_number(key[:8]) * _MILLISECOND
-        return f"{at:%Y%m%d}"
+        return day_of(key[2:8])[-8:]
 
     @staticmethod
     def _day_keys(day: str) -> tuple[bytes, bytes]:

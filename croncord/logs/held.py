@@ -147,7 +147,9 @@ class HeldLogs:
             return LogStatus(
                 size=live.end, complete=False, info=growing, durable_bytes=live.durable_bytes
             )
-        row = self._row(raw_key)
+        return self._status_on_disk(raw_key, self._row(raw_key))
+
+    def _status_on_disk(self, raw_key: bytes, row: LogRow | None) -> LogStatus | None:
         if row is None:
             return None
         if row.sealed:
@@ -232,6 +234,23 @@ class HeldLogs:
         ]
         rows = self._disk.packed_rows([pack(key) for key in new])
         return [key for key, row in zip(new, rows, strict=True) if row is None]
+
+    def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
+        """Return what `status` says of each, from one look at the index."""
+        rows = self._disk.packed_rows(map(pack, keys))
+        return [self._status_by(*item) for item in zip(keys, rows, strict=True)]
+
+    def _status_by(self, key: LogKey, packed: bytes | None) -> LogStatus | None:
+        raw_key = pack(key)
+        if self._live.get(raw_key) is not None:
+            return self.status(key)
+        if packed is None or raw_key in self._damage or self._live.is_deleted(raw_key):
+            return None
+        try:
+            return self._status_on_disk(raw_key, unpack_row(packed))
+        except DamagedError:
+            self._damage.note(raw_key)
+            return None
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Return sealed outputs that are small enough to lie in their rows, None for any other."""

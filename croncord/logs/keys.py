@@ -90,7 +90,7 @@ def pack_run(run_id: str) -> bytes:
     if not _RUN_ID.fullmatch(run_id):
         text = "must be 24 characters of base32hex"
         raise Invalid([FieldError("run", text)], hint="Copy the id from a list of runs.")
-    return base64.b32hexdecode(run_id.upper())
+    return int(run_id, 32).to_bytes(KEY_BYTES - 2, "big")
 
 
 @lru_cache(maxsize=4096)

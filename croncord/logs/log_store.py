@@ -89,8 +89,7 @@ class LogStore:
 
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
         """Return what this node holds of many outputs; of most perhaps nothing."""
-        unknown = set(self.local.unknown(keys))
-        return [None if key in unknown else self.status(key) for key in keys]
+        return self.local.statuses(keys)
 
     async def search(self, order: SearchOrder) -> SearchAnswer:
         """Search this node's copies; see `croncord.logs.search`."""

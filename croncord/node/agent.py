@@ -402,7 +402,9 @@ class Agent:
             await self._runner.launch(request)
         finally:
             self._starting.discard(request.key)
-        self._news.set()
+        run = self._replica.state.open_runs.get(request.key.run_id)
+        if run is None or run.attempt != request.key.attempt:  # it may have been taken for lost
+            self._news.set()
 
     async def _follow(self, key: LogKey) -> RunResult:
         end = await self._runner.wait(key)

@@ -156,7 +156,7 @@ class Starter:
         return max(self._early_seconds(run)) <= 0
 
     async def start(self, key: LogKey) -> RunResult | None:
-        """Return None when it is launched, else how it ended without a start. Raises CalledOff."""
+        """Return None when it is launched, else how it ended without a start. Raises AssignmentRevoked."""
         try:
             return await self._start(key)
         except _NotStarted as outcome:
@@ -272,7 +272,7 @@ class Starter:
             if wait_seconds > 0:
                 # In short steps: the clock or its offset may be corrected meanwhile.
                 await self._clock.sleep(min(wait_seconds, _LOOK_SECONDS))
-            elif not is_confirmed and self._lateness_seconds(run) > LATE_SECONDS:
+            elif not is_confirmed and _lateness_seconds(run, by_leader) > LATE_SECONDS:
                 is_confirmed = await self._ask_again()
             else:
                 return run
@@ -292,12 +292,14 @@ class Starter:
             raise AssignmentRevoked
         return run
 
-    def _lateness_seconds(self, run: Run) -> float:
-        promised_at = max(run.due_at, run.claimed_at or run.due_at)
-        return (self._leader_now() - promised_at).total_seconds()
-
     def _ended(self, key: LogKey, state: RunState, reason: Reason, detail: str) -> RunResult:
         return unstarted(key, state, reason, self._leader_now(), detail)
+
+
+def _lateness_seconds(run: Run, early_seconds: float) -> float:
+    """Return how long ago it should have started, given how long it is until it is due."""
+    claimed_late = (run.claimed_at or run.due_at) - run.due_at
+    return -early_seconds - max(0.0, claimed_late.total_seconds())
 
 
 def was_claimed_along(run: Run) -> bool:

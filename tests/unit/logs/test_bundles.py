@@ -140,3 +140,18 @@ async def test_in_a_burst_only_what_prints_and_goes_on_is_followed(tmp_path):
         assert WHOLE in n1.server.asked
         # The burst is over: what is left is followed, though it is silent.
         await until(lambda: n2.store.status(silent) is not None)
+
+
+async def test_what_is_held_of_many_is_what_is_held_of_each(tmp_path):
+    active, deleted, damaged, unknown = (a_key(f"other-{number}") for number in range(4))
+    async with members(tmp_path) as (n1, _):
+        await small_outputs(n1)
+        for key in (deleted, damaged):
+            await write(n1.store, key, out("a\n"), end())
+        await n1.store.delete([deleted])
+        n1.store.local.note_damage(damaged)
+        await n1.store.open(active, started_at=NOMINAL)
+        keys = [active, deleted, damaged, unknown, *KEYS]
+        found = n1.store.statuses(keys)
+        assert found == [n1.store.status(key) for key in keys]
+        assert [it and it.complete for it in found[:5]] == [False, None, None, None, True]
