@@ -18,6 +18,7 @@ from croncord.domain.run import Run, milliseconds
 from croncord.errors import Conflict, NotFound
 from croncord.node import order, rundir
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.crowd import Crowd
 from croncord.node.forker import Meta
 from croncord.node.launcher import Answer, Launcher, plan_of
 from croncord.node.orphaned_attempt import plain_result
@@ -69,6 +70,7 @@ class ProcessRunner:
         self._groups = groups
         self._forker = Launcher(python)
         self._attempts: dict[LogKey, _Attempt] = {}
+        self._crowd = Crowd(0.0)
         self._watch: asyncio.Task[None] | None = None
 
     def in_hand(self) -> list[LogKey]:
@@ -205,12 +207,14 @@ class ProcessRunner:
         self, request: LaunchRequest, supervision: Supervision, launched: asyncio.Event
     ) -> ProcessEnd:
         now_ms = milliseconds(self._clock.now())
+        crowd = self._crowd = self._crowd.joined_by(request.not_before)
         try:
             try:
                 answer = await asyncio.to_thread(self._order, request, now_ms, supervision)
                 supervision.shim.meta = await answer()
             finally:
                 launched.set()
+                crowd.note_start()
         except (StartRefused, OSError) as error:
             reason = error if isinstance(error, StartRefused) else f"its directory: {error}"
             result = plain_result("start_failed", str(reason), now_ms)
@@ -219,6 +223,7 @@ class ProcessRunner:
             except OSError:  # no room even for that: it is told all the same
                 return process_end(request.key, result)
         await asyncio.sleep(BEGINNING_SECONDS)
+        await crowd.all_started()
         return await supervision.see_through()
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:

@@ -1,0 +1,65 @@
+"""Of runs that are due at once, the starts go before anything else."""
+
+import asyncio
+import threading
+import time
+
+import pytest
+
+from croncord.node import crowd, order
+
+
+@pytest.fixture
+def straggler(monkeypatch):
+    """The script `slow` is not written before this is set."""
+    place, goes_on = order._place_script, threading.Event()
+
+    def hesitate(here, account, content):
+        assert content != b"slow" or goes_on.wait(60)
+        place(here, account, content)
+
+    monkeypatch.setattr(order, "_place_script", hesitate)
+    monkeypatch.setattr(crowd, "PATIENCE_SECONDS", 600)
+    yield goes_on
+    goes_on.set()
+
+
+async def begin_slow(bench, instant):
+    slow = asyncio.create_task(bench.run("slow", not_before=instant))
+    await asyncio.sleep(0.05)
+    return slow
+
+
+async def test_output_and_result_wait_for_the_last_start_and_are_whole(bench, straggler):
+    instant = time.monotonic()
+    slow = await begin_slow(bench, instant)
+    key = await bench.launch("echo quick; exit 3", not_before=instant + 0.001)
+    await asyncio.sleep(0.3)
+    assert key not in bench.logs.held
+    straggler.set()
+    assert (await bench.runner.wait(key)).exit_code == 3
+    assert bench.logs.output(key) == b"quick\n"
+    await slow
+
+
+@pytest.mark.parametrize(("apart_seconds", "patience_seconds"), [(1, 600), (0, 0.1)])
+async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
+    bench, straggler, monkeypatch, apart_seconds, patience_seconds
+):
+    monkeypatch.setattr(crowd, "PATIENCE_SECONDS", patience_seconds)
+    instant = time.monotonic()
+    slow = await begin_slow(bench, instant - apart_seconds)
+    async with asyncio.timeout(30):
+        assert (await bench.run("exit 3", not_before=instant))[1].exit_code == 3
+    assert not slow.done()
+    straggler.set()
+    await slow
+
+
+async def test_one_that_is_ended_before_the_instant_waits_for_nobody():
+    instant = time.monotonic() + 600
+    both = crowd.Crowd(0.0).joined_by(instant).joined_by(instant)
+    both.note_start()
+    async with asyncio.timeout(30):
+        await both.all_started()
+    both.note_start()
