@@ -1,17 +1,24 @@
 """The same thousand scripts due at one instant: on CronCord, by the system's cron, and spawned bare.
 
-    python benchmarks/cluster/at_once.py [COUNT] [--nodes N]
+    python benchmarks/cluster/at_once.py [COUNT] [--nodes N] [--pages]
 
 Late is what a script notes as its first act, by its own clock, minus the instant. The last line of each
 is also given as a ratio to the bare spawn, as many at once as there are processors, in the same run. Cron
 takes part where this user may start it (needs root; `apt-get install cron`).
+
+With `--pages` a follower is asked for the page of jobs four times a second, whether or not it has answered.
+Counted is what was asked from two seconds before the instant, when the work begins, until all rows are final.
 """
 
 import argparse
+import contextlib
 import os
+import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from stage import (
@@ -33,6 +40,9 @@ from system_cron import can_run, system_cron
 
 WAIT_SECONDS = 300
 AT_ONCE = 8
+LOOK_SECONDS = 0.25
+AHEAD_SECONDS = 2
+VISITORS = 32
 
 
 def witnessed(place: Path, name: str) -> tuple[Path, Path]:
@@ -88,16 +98,48 @@ def all_starts(witness: Path, count: int) -> list[Start]:
     return starts(witness)
 
 
+@contextlib.contextmanager
+def visits(nodes: Fleet) -> Iterator[dict[float, float]]:
+    """Ask for pages until no run is open; gives the milliseconds of each, by when it was to be asked for."""
+    follower, stop = nodes.followers()[0], threading.Event()
+    took: dict[float, float] = {}
+
+    def visit(at: float) -> None:
+        Client(follower).raw("GET", "/jobs")
+        took[at] = 1000 * (time.time() - at)
+
+    def keep_visiting() -> None:
+        at, asked = time.time(), []
+        while not stop.wait((at := at + LOOK_SECONDS) - time.time()):
+            asked.append(pool.submit(visit, at))
+        for each in asked:
+            each.result()
+
+    with ThreadPoolExecutor(VISITORS) as pool:
+        visiting = pool.submit(keep_visiting)
+        try:
+            yield took
+            running = partial(nodes.leader().get, "/api/v1/runs?state=running&limit=1")
+            wait_for(lambda: not running()["items"], WAIT_SECONDS, "the last row")
+        finally:
+            stop.set()
+        visiting.result()
+
+
 def main() -> None:
     """Measure each and print."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("count", nargs="?", type=int, default=1000)
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--pages", action="store_true")
     wanted = parser.parse_args()
     found = {}
     with fleet(wanted.nodes) as nodes:
         found["bare spawn"] = bare(nodes.directory, wanted.count)
-        found[f"CronCord, {wanted.nodes} nodes"] = croncord(nodes, nodes.directory, wanted.count)
+        with contextlib.ExitStack() as stack:
+            pages = stack.enter_context(visits(nodes)) if wanted.pages else {}
+            ours = croncord(nodes, nodes.directory, wanted.count)
+        found[f"CronCord, {wanted.nodes} nodes"] = ours
         if can_run():
             found["the system's cron"] = cron(nodes.directory, wanted.count)
     least = max(start.late_ms for start in found["bare spawn"])
@@ -107,6 +149,10 @@ def main() -> None:
         tell(what, late, f"last start {max(late) / least:.2f} times the bare one")
         if len(late) != wanted.count:
             say(f"{what}: {len(late)} starts instead of {wanted.count}")
+    if pages:
+        since = ours[0].nominal - AHEAD_SECONDS
+        tell("a page of jobs just before", [ms for at, ms in pages.items() if -5 < at - since < 0])
+        tell("a page of jobs meanwhile", [ms for at, ms in pages.items() if at >= since])
 
 
 if __name__ == "__main__":
