@@ -1,5 +1,6 @@
 import asyncio
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -143,6 +144,13 @@ def printed(node, capfdbinary):
     return run
 
 
+async def until_printed(first):
+    """Wait for the command that `printed` runs: what it prints is caught in a file."""
+    async with asyncio.timeout(20):
+        while os.fstat(1).st_size < len(first):
+            await asyncio.sleep(0.01)
+
+
 @pytest.mark.usefixtures("job")
 def test_output_comes_back_byte_for_byte(printed, node):
     run = node.do(node.office.ran("backup", EVERY_BYTE, b"caf\xc3", b"\xa9\n"))
@@ -195,7 +203,7 @@ def test_following_goes_on_after_the_node_was_away(printed, node):
     node.do(node.office.write(run, b"before\n"))
 
     async def restart():
-        await asyncio.sleep(0.3)
+        await until_printed(b"before\n")
         await node.shut_doors_here()
         await node.office.write(run, b"while away \xff\n")
         await asyncio.sleep(0.6)
@@ -216,7 +224,7 @@ def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
     node.do(node.office.write(run, b"1\n2\n3\n"))
 
     async def more():
-        await asyncio.sleep(0.3)
+        await until_printed(b"3\n")
         await node.office.write(run, b"4\n")
         await node.office.finish(run)
 
