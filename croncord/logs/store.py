@@ -108,18 +108,20 @@ class Store:
 
         LMDB never makes it shorter, and reading a page beyond its end would kill this program.
         """
+        seen = self._size_seen  # first: another thread may see it grow meanwhile
         try:
             size = self._file_size()
         except OSError as error:
             raise DamagedFileError(
                 f"{self.path} is damaged: {error}", hint=_DAMAGED_HINT
             ) from error
-        if size < self._size_seen:
+        if size < seen:
             raise DamagedFileError(
-                f"{self.path} is damaged: it was cut from {self._size_seen} to {size} bytes",
+                f"{self.path} is damaged: it was cut from {seen} to {size} bytes",
                 hint=_DAMAGED_HINT,
             )
-        self._size_seen = size
+        if size > seen:
+            self._size_seen = max(size, self._size_seen)
 
     @property
     def map_bytes(self) -> int:
@@ -145,6 +147,7 @@ class Store:
                 yield Writing(transaction, self._environment.tables)
         except (LmdbError, SystemError, OSError) as error:
             raise _explained(error, self.path) from error
+        self._check_file()  # to know how large it has become
 
     def free_dead_readers(self) -> None:
         """Give back the reader slots of processes that were killed."""
