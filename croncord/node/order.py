@@ -175,6 +175,7 @@ def write_order(
         if homes.script:  # the bytes that ran stay here too
             _write(f"{draft}/{rundir.SCRIPT}", prepared.content, 0o500)
         else:
+            _let_pass(draft, account)
             _place_script(draft, account, prepared.content)
             _place_files(draft, account, request)
         os.rename(draft, directory)
@@ -183,6 +184,8 @@ def write_order(
         if homes.script:
             _place_script(homes.script, account, prepared.content)
             os.chown(homes.script, account.uid, account.gid)
+        if homes.files:
+            _let_pass(homes.files, account)
             _place_files(homes.files, account, request)
         _again_after_hiccup(write_directory)
     except OSError:
@@ -306,11 +309,15 @@ def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest)
     return _Homes(outside(), "" if request.files_bytes is None else outside())
 
 
+def _let_pass(directory: str, account: Account) -> None:
+    if account.is_other:
+        os.chmod(directory, 0o711)  # noqa: S103  what lies in it is that user's alone
+
+
 def _place_script(here: str, account: Account, content: bytes) -> None:
     _write(script := f"{here}/{rundir.SCRIPT}", content, 0o500)
     if account.is_other:
         os.chown(script, account.uid, account.gid)
-        os.chmod(here, 0o711)  # noqa: S103  its user has to pass
 
 
 def _named_files(request: LaunchRequest) -> dict[str, str]:
@@ -335,7 +342,6 @@ def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
         if source:
             shutil.move(source, Path(here, name))
     if account.is_other:
-        os.chmod(here, 0o711)  # noqa: S103  as for the script
         for name in (rundir.FILES, *filter(found.get, found)):
             for path in (*Path(here, name).rglob("*"), Path(here, name)):
                 os.chown(path, account.uid, account.gid)

@@ -264,3 +264,11 @@ async def test_a_script_finds_the_files_that_its_run_was_given(bench, user):
     assert await contents(bench.logs, key, result.files) == {"März 1.csv": b"a,b\n"}
     await bench.runner.forget(key)
     assert list(bench.runs.iterdir()) == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root starts scripts as somebody else")
+async def test_a_script_outside_the_data_directory_lies_where_its_user_alone_may_go(bench):
+    bench.runs.chmod(0o700)
+    key, _ = await bench.run('stat -c "%a %U" "$(dirname "$0")"', user="nobody")
+    assert bench.logs.output(key) == b"700 nobody\n"
+    await bench.runner.forget(key)
