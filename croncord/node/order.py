@@ -22,7 +22,7 @@ import pwd
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -105,24 +105,31 @@ def key_of(name: str) -> LogKey | None:
     return LogKey(run_id, int(attempt))
 
 
-class WrittenOrder(NamedTuple):
-    """The directory of an attempt, and the order in it."""
+class _Homes(NamedTuple):
+    """Where a user who cannot come to the data directory finds things; empty for all others."""
+
+    script: str = ""
+    files: str = ""
+    """Not beside the script: where its user may rename things, this program changes no owners."""
+
+
+class Draft(NamedTuple):
+    """The directory of an attempt and the order in it, as they will be once `write` has made them."""
 
     directory: str
     order: dict[str, Any]
+    request: LaunchRequest
+    account: Account
+    script: bytes
+    homes: _Homes
 
 
-def write_order(
-    runs: Path,
-    request: LaunchRequest,
-    prepared_ms: int,
-    groups: CgroupRoot = NO_GROUPS,
-    foretell: Callable[[WrittenOrder], object] = lambda _: None,
-) -> WrittenOrder:
-    """Write everything the shim needs; the directory gets its name when it is complete.
+def draw_up(
+    runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
+) -> Draft:
+    """Settle everything the shim needs, so that it can be asked for before that is written.
 
-    `foretell` hears what will be written before the disk does. Blocks. Raises StartRefused when this
-    machine cannot run the script, OSError when the disk cannot take it.
+    Blocks. Raises StartRefused when this machine cannot run the script, OSError.
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"limits.cpu_percent cannot be held on this node: {groups.lacking}")
@@ -165,44 +172,48 @@ def write_order(
         "files_bytes": request.files_bytes,
         "group": groups.places(name, _roles(request)),
     }
-    foretell(written := WrittenOrder(directory, order))
+    return Draft(directory, order, request, account, prepared.content, homes)
 
-    def write_directory() -> None:
-        draft = _fresh(runs, request.key)
-        _write(f"{draft}/{rundir.ORDER}", json.dumps(order).encode(), 0o600)
-        if request.secrets:
-            _write(f"{draft}/{rundir.SECRETS}", json.dumps(dict(request.secrets)).encode(), 0o600)
-        if homes.script:  # the bytes that ran stay here too
-            _write(f"{draft}/{rundir.SCRIPT}", prepared.content, 0o500)
-        else:
-            _let_pass(draft, account)
-            _place_script(draft, account, prepared.content)
-            _place_files(draft, account, request)
-        os.rename(draft, directory)
 
+def write(draft: Draft) -> None:
+    """Write it; the directory gets its name when it is complete. Blocks. Raises OSError."""
     try:
-        if homes.script:
-            _place_script(homes.script, account, prepared.content)
-            os.chown(homes.script, account.uid, account.gid)
-        if homes.files:
-            _let_pass(homes.files, account)
-            _place_files(homes.files, account, request)
-        _again_after_hiccup(write_directory)
+        _write_outside(draft)
+        try:
+            _write_directory(draft)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            _write_directory(draft)  # a disk that hiccuped once costs no run
     except OSError:
-        for home in filter(None, homes):
+        for home in filter(None, draft.homes):
             _remove_tree(Path(home))
         raise
-    return written
 
 
-def _again_after_hiccup(write: Callable[[], None]) -> None:
-    """Write, if need be twice: a disk that refuses once costs no run."""
-    try:
-        write()
-    except OSError as error:
-        if error.errno != errno.EIO:
-            raise
-        write()
+def _write_outside(draft: Draft) -> None:
+    homes, account = draft.homes, draft.account
+    if homes.script:
+        _place_script(homes.script, account, draft.script)
+        os.chown(homes.script, account.uid, account.gid)
+    if homes.files:
+        _let_pass(homes.files, account)
+        _place_files(homes.files, account, draft.request)
+
+
+def _write_directory(draft: Draft) -> None:
+    request, account = draft.request, draft.account
+    here = _fresh(posixpath.dirname(draft.directory), request.key)
+    _write(f"{here}/{rundir.ORDER}", json.dumps(draft.order).encode(), 0o600)
+    if request.secrets:
+        _write(f"{here}/{rundir.SECRETS}", json.dumps(dict(request.secrets)).encode(), 0o600)
+    if draft.homes.script:  # the bytes that ran stay here too
+        _write(f"{here}/{rundir.SCRIPT}", draft.script, 0o500)
+    else:
+        _let_pass(here, account)
+        _place_script(here, account, draft.script)
+        _place_files(here, account, request)
+    os.rename(here, draft.directory)
 
 
 def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
@@ -275,7 +286,7 @@ def _roles(request: LaunchRequest) -> list[str]:
     return [role for role, limit in wanted.items() if limit is not None]
 
 
-def _fresh(runs: Path, key: LogKey) -> str:
+def _fresh(runs: str | Path, key: LogKey) -> str:
     draft = f"{runs}/{_DRAFT_PREFIX}{directory_name(key)}"
     try:
         os.mkdir(draft, 0o700)
@@ -292,14 +303,6 @@ def _write(path: str | Path, content: bytes, mode: int) -> None:
             content = content[os.write(descriptor, content) :]
     finally:
         os.close(descriptor)
-
-
-class _Homes(NamedTuple):
-    """Where a user who cannot come to the data directory finds things; empty for all others."""
-
-    script: str = ""
-    files: str = ""
-    """Not beside the script: where its user may rename things, this program changes no owners."""
 
 
 def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest) -> _Homes:

@@ -228,26 +228,19 @@ class ProcessRunner:
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
         """Write its directory and ask for its shim, without a way through the loop in between."""
-        early: Answer | None = None
-
-        def foretell(written: order.WrittenOrder) -> None:
-            nonlocal early
-            cgroup = order.cgroup_path(request, written.order)
-            plan = plan_of(written.order, has_secrets=bool(request.secrets))
-            early = writing.enter_context(self._forker.ask_ahead(written.directory, cgroup, plan))
-
-        try:
-            with contextlib.ExitStack() as writing:
-                written = order.write_order(self._runs, request, now_ms, self._groups, foretell)
-                supervision.order = written.order
+        draft = order.draw_up(self._runs, request, now_ms, self._groups)
+        cgroup = order.cgroup_path(request, draft.order)
+        plan = plan_of(draft.order, has_secrets=bool(request.secrets))
+        with self._forker.ask_ahead(draft.directory, cgroup, plan) as early:
+            try:
+                order.write(draft)
+                supervision.order = draft.order
                 supervision.open_spool()
-        except OSError as error:
-            if early is None:
-                raise
-            return partial(_answer_after_failure, early, error)
-        return early or self._forker.ask(
-            written.directory, order.cgroup_path(request, written.order)
-        )
+            except OSError as error:
+                if early is None:
+                    raise
+                return partial(_answer_after_failure, early, error)
+        return early or self._forker.ask(draft.directory, cgroup)
 
     async def _keep_awake(self) -> None:
         while True:

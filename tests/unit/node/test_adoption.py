@@ -207,7 +207,8 @@ async def test_a_spool_the_disk_lost_does_not_harm_what_the_store_holds(bench, d
 async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_for_good(bench, tmp_path):
     request = bench.request(f"touch {tmp_path}/witness")
     await bench.run("true")
-    path = Path(order.write_order(bench.runs, request, 0).directory)
+    order.write(draft := order.draw_up(bench.runs, request, 0))
+    path = Path(draft.directory)
     assert rundir.take(str(path), {}), "the daemon takes it first"
     await bench.runner._forker.ask(str(path))()
     assert not (tmp_path / "witness").exists(), "so the shim starts nothing"

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from croncord.node import rundir
-from croncord.node.order import write_order
+from croncord.node.order import draw_up, write
 
 HOUR_MS = 3_600_000
 SHIM = """
@@ -32,7 +32,8 @@ def test_time_that_the_machine_slept_counts_for_durations_and_time_limits(
     bench_request, tmp_path, script, timeout_seconds, outcome
 ):
     request = bench_request(script, timeout_seconds=timeout_seconds)
-    directory, _ = write_order(tmp_path, request, 0)
+    write(draft := draw_up(tmp_path, request, 0))
+    directory = draft.directory
     subprocess.run([sys.executable, "-c", SHIM, directory], check=True, timeout=60)
     result = rundir.read_json(directory, rundir.RESULT)
     assert result["outcome"] == outcome
