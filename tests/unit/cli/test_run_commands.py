@@ -8,6 +8,7 @@ import sys
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from peer_server import until
 from sample_services import STDERR
 
 from croncord.__main__ import main
@@ -146,9 +147,7 @@ def printed(node, capfdbinary):
 
 async def until_printed(first):
     """Wait for the command that `printed` runs: what it prints is caught in a file."""
-    async with asyncio.timeout(20):
-        while os.fstat(1).st_size < len(first):
-            await asyncio.sleep(0.01)
+    await until(lambda: os.fstat(1).st_size >= len(first))
 
 
 @pytest.mark.usefixtures("job")

@@ -9,6 +9,7 @@ import threading
 
 import psutil
 import pytest
+from peer_server import until
 
 from croncord.node import launcher, order
 
@@ -30,13 +31,6 @@ asyncio.run(main(*sys.argv[1:]))
 pytestmark = pytest.mark.parametrize("watcher", ["compiled"] if launcher.PROGRAM.exists() else [])
 
 
-async def until(condition):
-    async with asyncio.timeout(20):
-        while not (found := condition()):
-            await asyncio.sleep(0.01)
-    return found
-
-
 def has_ended(process):
     try:
         return process.status() == psutil.STATUS_ZOMBIE
@@ -51,7 +45,9 @@ def waits_for_a_lock(pid):
 
 async def waiting_shim(zygote_pid):
     children = psutil.Process(zygote_pid).children
-    return (await until(lambda: [it for it in children() if waits_for_a_lock(it.pid)]))[0]
+    await until(lambda: any(waits_for_a_lock(it.pid) for it in children()))
+    (shim,) = children()
+    return shim
 
 
 @pytest.fixture
