@@ -44,7 +44,15 @@ from croncord.service.placing import placement
 from croncord.service.run_values import pattern_errors, run_values
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient, again_if_deposed
-from croncord.service.views import JobStates, Json, Rows, count_states, job_json, spec_json
+from croncord.service.views import (
+    JobStates,
+    Json,
+    ListedSpecs,
+    Rows,
+    count_states,
+    facts_json,
+    spec_json,
+)
 from croncord.state.commands import DeleteJob, PauseJob, PutJob, TriggerRun
 from croncord.state.state import VERSIONS_KEPT, ClusterState
 from croncord.vitals import NodeReport
@@ -87,6 +95,7 @@ class JobService:
         self._runs = runs
         self._check = JobCheck(state_client, check_syntax, node_reports)
         self._open_ticks = OpenTicks()
+        self._listed = ListedSpecs()
 
     # Reading
 
@@ -140,12 +149,8 @@ class JobService:
             )
             total, by_state = len(found), dict(Counter(its_state for its_state, _ in alike))
         items = [
-            job_json(
-                job_in_reach(agreed, caller, job),
-                agreed,
-                next_run=self._open_ticks.next(agreed, job),
-                script=False,
-            )
+            self._listed.of(job_in_reach(agreed, caller, job))
+            | facts_json(job, agreed, next_run=self._open_ticks.next(agreed, job))
             for job in shown
         ]
         return {
@@ -369,12 +374,9 @@ class JobService:
         return self._shown(caller, changed, self._state_client.state)
 
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> Json:
-        return job_json(
-            job_in_reach(state, caller, job),
-            state,
-            next_run=self._open_ticks.next(state, job),
-            where=placement(state, job.spec),
-        )
+        next_run, where = self._open_ticks.next(state, job), placement(state, job.spec)
+        facts = facts_json(job, state, next_run=next_run, where=where)
+        return spec_json(job_in_reach(state, caller, job).spec) | facts
 
 
 def _allowed(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> JobSpec:

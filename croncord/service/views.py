@@ -7,7 +7,7 @@ milliseconds and `Z`.
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, Final, Self
 
 import msgspec
 
@@ -25,6 +25,8 @@ Json = dict[str, Any]
 Rows = list[Json]
 
 Time = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
+
+_LISTED_MAX: Final = 500
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
@@ -258,44 +260,59 @@ class JobStates:
     def __init__(self, state: ClusterState, runs: Iterable[Run] | None = None) -> None:
         """Take the state, and the open runs if not all of them matter."""
         self._recent = state.recent
-        open_runs = state.open_runs.values() if runs is None else runs
-        self._open: dict[str, bool] = {}
-        for run in (run for run in open_runs if not run.is_later):
-            running = run.state is RunState.RUNNING
-            self._open[run.job_id] = running or self._open.get(run.job_id, False)
+        self._busy = _busy_jobs(state.open_runs.values() if runs is None else runs)
 
     def of(self, job: Job) -> str:
         """Return `paused`, `running`, `waiting`, or the state of the last run."""
         if job.spec.paused:
             return "paused"
-        if job.id in self._open:
-            return "running" if self._open[job.id] else "waiting"
-        recent = self._recent.get(job.id, ())
-        return str(recent[-1].state) if recent else "waiting"
+        return self._busy.get(job.id) or _last_state(self._recent.get(job.id))
+
+
+def _busy_jobs(open_runs: Iterable[Run]) -> dict[str, str]:
+    """Return `running` or `waiting` by the id of each job that has such a run."""
+    busy: dict[str, str] = {}
+    for run in open_runs:
+        if not run.is_later and busy.get(run.job_id) != "running":
+            busy[run.job_id] = "running" if run.state is RunState.RUNNING else "waiting"
+    return busy
+
+
+def _last_state(recent: Sequence[Run] | None) -> str:
+    return str(recent[-1].state) if recent else "waiting"
 
 
 def count_states(state: ClusterState) -> dict[str, int]:
     """Return how many of all jobs are in each state; only the paused and those with open runs are looked at."""
     counts = Counter(state.last_states)
     counts["waiting"] += len(state.jobs) - counts.total()
-    states = JobStates(state)
-    open_jobs = {run.job_id for run in state.open_runs.values()}
-    for job_id in state.paused_jobs | (open_jobs & state.jobs.keys()):
-        recent = state.recent.get(job_id, ())
-        counts[str(recent[-1].state) if recent else "waiting"] -= 1
-        counts[states.of(state.jobs[job_id])] += 1
-    return dict(+counts)
+    busy = _busy_jobs(state.open_runs.values()) | dict.fromkeys(state.paused_jobs, "paused")
+    job_ids = [job_id for job_id in busy if job_id in state.jobs]
+    counts.update(busy[job_id] for job_id in job_ids)
+    counts -= Counter(_last_state(state.recent.get(job_id)) for job_id in job_ids)
+    return dict(counts)
 
 
-def job_json(
-    job: Job,
-    state: ClusterState,
-    *,
-    next_run: datetime | None,
-    script: bool = True,
-    where: PlacementView | None = None,
+class ListedSpecs:
+    """Definitions as lists show them, kept: a page is asked for again whenever one of its jobs runs."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[JobSpec, Json]] = {}
+
+    def of(self, job: Job) -> Json:
+        """Return the definition without its script. Read only."""
+        known = self._known.get(job.id)
+        if known is None or known[0] is not job.spec:
+            if len(self._known) >= _LISTED_MAX:
+                self._known.clear()
+            known = self._known[job.id] = job.spec, spec_json(job.spec, script=False)
+        return known[1]
+
+
+def facts_json(
+    job: Job, state: ClusterState, *, next_run: datetime | None, where: PlacementView | None = None
 ) -> Json:
-    """Return a job: its definition and what the cluster adds, side by side."""
+    """Return what the cluster adds to a job's definition; answers have them side by side."""
     recent = state.recent.get(job.id, ())
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
     facts = JobFacts.of(
@@ -309,7 +326,7 @@ def job_json(
         placement=where,
     )
     added: Json = write_fields(facts)
-    return spec_json(job.spec, script=script) | added
+    return added
 
 
 def run_json(

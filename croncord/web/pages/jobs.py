@@ -1,18 +1,21 @@
 """The list of jobs: search, filter by state, a strip of the last runs, run and pause from the row."""
 
+from collections.abc import Sequence
 from typing import Any
 
 from aiohttp import web
 
+from croncord.domain.run_summary import RunSummary
 from croncord.errors import Invalid
 from croncord.service.caller import Caller
 from croncord.service.jobs import JOB_STATES
-from croncord.web import auth
+from croncord.service.views import Json
+from croncord.web import auth, charts
 from croncord.web.durations import usual
-from croncord.web.pages.frame import Frame
+from croncord.web.pages.frame import Choices, Frame
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.saved_views import views_of
-from croncord.web.query import JobSearch, job_search, parse_search
+from croncord.web.query import JobSearch, job_path, job_search, parse_search
 
 _SORTS = ("name", "next_run", "last_run")
 _STRIP = 30
@@ -47,15 +50,12 @@ class JobList:
             problem = error.message
         ids = [job["id"] for job in answer["items"]]
         recent = await self._frame.services.runs.recent(caller, ids, _STRIP) if ids else {}
+        choices = self._frame.choices(request)
         context = {
-            "jobs": answer["items"],
+            "jobs": [
+                _row(job, recent.get(job["id"], ()), caller, choices) for job in answer["items"]
+            ],
             "total": answer["total"],
-            "recent": recent,
-            "running": {
-                job_id: [row for row in rows if row["state"] == "running"]
-                for job_id, rows in recent.items()
-            },
-            "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
             "search": search,
             "typed": request.query.get("q", ""),
             "states": [
@@ -80,3 +80,15 @@ class JobList:
             page = await self._frame.services.jobs.list(caller, **fields, limit=1, stale=True)
             found.append((term, rest, page["total"]))
         return found
+
+
+def _row(job: Json, recent: Sequence[RunSummary], caller: Caller, choices: Choices) -> Json:
+    """Return a job with all that its row shows: calls from a template are slow."""
+    return job | {
+        "at": job_path(job["name"], job["id"]),
+        "zone": choices.zone_for(job["timezone"]),
+        "strip": charts.strip(recent),
+        "takes": usual(recent),
+        "running_now": [row for row in recent if row["state"] == "running"],
+        "may_run": caller.may_job("run", job["tags"]),
+    }

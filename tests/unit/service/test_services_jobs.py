@@ -327,6 +327,27 @@ async def test_the_order_that_is_kept_is_that_of_a_list_sorted_when_asked(office
     assert kept["total"] == 5
 
 
+async def test_a_list_that_is_asked_for_again_shows_each_change(office):
+    jobs = office.services.jobs
+    for name in ("a", "b", "c", "d"):
+        await office.job(name, schedule="@manual")
+    assert (await jobs.list(VIEWER))["states"] == {"waiting": 4}
+    runs = {name: (await office.run(name))["id"] for name in "abcd"}
+    for name in "abc":
+        await office.launch(runs[name])
+    await office.finish(runs["a"], "failed")
+    await jobs.pause(ADMIN, "b")
+    await jobs.patch(ADMIN, "c", {"tags": ["new"]})
+    await jobs.delete(ADMIN, "d")
+    page = await jobs.list(VIEWER)
+    assert page["states"] == {"failed": 1, "paused": 1, "running": 1}
+    assert [(job["paused"], job["tags"]) for job in page["items"]] == [
+        (False, []),
+        (True, []),
+        (False, ["new"]),
+    ]
+
+
 async def test_jobs_that_a_calendar_keeps_from_running_stand_where_they_run_next(office):
     day = office.clock.now().date()
     days = [f"{day + timedelta(days=n):%Y-%m-%d}" for n in range(-1, 3)]

@@ -29,6 +29,12 @@ async def shared(office):
     return office
 
 
+async def test_a_list_has_nothing_of_the_one_that_somebody_else_asked_for_before(shared):
+    for caller, before in ((ADMIN, [HIDDEN]), (TEAM_A, []), (ADMIN, [HIDDEN])):
+        (report,) = (await shared.services.jobs.list(caller, q="report"))["items"]
+        assert [entry["job"] for entry in report["after"]] == before
+
+
 async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     jobs = shared.services.jobs
     circle = {"after": [{"job": "report"}]}
