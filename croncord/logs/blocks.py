@@ -6,6 +6,7 @@ so this is what finds a damaged disk.
 
 import struct
 import sys
+import threading
 import zlib
 from typing import Final, NamedTuple
 
@@ -61,9 +62,20 @@ class BlockHeader(NamedTuple):
     lines: int
 
 
+class _Packers(threading.local):
+    """To make one takes longer than to compress the output of most runs."""
+
+    def __init__(self) -> None:
+        self.own = zstd.ZstdCompressor(options=_OPTIONS)
+
+
+_PACKERS: Final = _Packers()
+
+
 def compress(raw: bytes) -> bytes:
     """Return the bytes compressed, with a checksum."""
-    packed: bytes = zstd.compress(raw, options=_OPTIONS)
+    packer = _PACKERS.own
+    packed: bytes = packer.compress(raw, packer.FLUSH_FRAME)
     return packed
 
 

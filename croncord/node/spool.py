@@ -41,7 +41,9 @@ class Spool:
 
         None of them lies beyond `end`.
         """
-        data = os.pread(self._descriptor, min(READ_BYTES, end - offset), offset)
+        # Room for all that may be read is made first, which takes longer than to ask for the size.
+        waiting = min(end, os.fstat(self._descriptor).st_size) - offset
+        data = os.pread(self._descriptor, min(READ_BYTES, max(0, waiting)), offset)
         self.frames, _ = decode_frames(data)
         sound = 0
         for count, frame in enumerate(self.frames):

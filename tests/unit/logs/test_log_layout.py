@@ -1,5 +1,6 @@
 """Keys, blocks and journal entries: what they mean and what damage does to them."""
 
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -101,3 +102,10 @@ def test_a_journal_entry_gives_back_its_records(given_records):
 def test_garbage_is_no_journal_entry(garbage):
     with pytest.raises(StoreError):
         journal.decode_entry(garbage)
+
+
+def test_what_threads_compress_at_once_is_each_whole_by_itself():
+    outputs = [bytes([number]) * (1000 * number) for number in range(200)]
+    with ThreadPoolExecutor(4) as pool:
+        packed = list(pool.map(blocks.compress, outputs))
+    assert list(map(blocks.decompress, packed, map(len, outputs))) == outputs
