@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import faulthandler
+import gc
 import os
 import sys
 from collections.abc import Callable, Coroutine
@@ -23,6 +24,9 @@ from croncord.domain.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved
 from croncord.node.own_process import raise_open_files
+
+_OBJECTS_BETWEEN_COLLECTIONS = 10_000
+"""With Python's 700 what a crowd of runs holds for some seconds is looked through again and again."""
 
 _EXAMPLES = """examples:
   croncord serve
@@ -216,6 +220,8 @@ def _run_node(args: argparse.Namespace) -> int:
     environment, was_worker = dict(os.environ), standing.is_workers
     try:
         run = _node_of(settings, standing)
+        gc.freeze()  # the program stays: to look through it for garbage holds up every request
+        gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, say=at_once, reread=partial(read_settings, args)))
         if standing.is_workers != was_worker and standing.record().cluster_id:
             start_anew(environment)  # in its new role
