@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import logging
 import sys
+import time
 from collections.abc import Coroutine, Iterable
 from functools import partial
 from pathlib import Path
@@ -22,6 +23,7 @@ from croncord.node.crowd import Crowd
 from croncord.node.forker import Meta
 from croncord.node.launcher import Answer, Launcher, plan_of
 from croncord.node.orphaned_attempt import plain_result
+from croncord.node.pace import Pace
 from croncord.node.rundir import StartRefused
 from croncord.node.supervision import Supervision, process_end
 from croncord.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs
@@ -71,6 +73,7 @@ class ProcessRunner:
         self._forker = Launcher(python)
         self._attempts: dict[LogKey, _Attempt] = {}
         self._crowd = Crowd(0.0)
+        self._pace = Pace()
         self._watch: asyncio.Task[None] | None = None
 
     def in_hand(self) -> list[LogKey]:
@@ -210,7 +213,8 @@ class ProcessRunner:
         crowd = self._crowd = self._crowd.joined_by(request.not_before)
         try:
             try:
-                answer = await asyncio.to_thread(self._order, request, now_ms, supervision)
+                ordering = partial(self._order, request, now_ms, supervision)
+                answer = await self._pace.to_thread(ordering)
                 supervision.shim.meta = await answer()
             finally:
                 launched.set()
@@ -224,6 +228,7 @@ class ProcessRunner:
                 return process_end(request.key, result)
         await asyncio.sleep(BEGINNING_SECONDS)
         await crowd.all_started()
+        await self._pace.turn()
         return await supervision.see_through()
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
@@ -246,7 +251,8 @@ class ProcessRunner:
         while True:
             await asyncio.sleep(STOPPED_LOOK_SECONDS)
             for attempt in tuple(self._attempts.values()):
-                if not attempt.end.done():
+                is_due = attempt.supervision.order.get("not_before", 0.0) <= time.monotonic()
+                if is_due and not attempt.end.done():
                     # Out of descriptors, perhaps: it is looked after again in a second.
                     with contextlib.suppress(OSError):
                         attempt.supervision.shim.keep_awake()

@@ -20,6 +20,7 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.run import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
+from croncord.node.pace import Pace
 from croncord.node.result_queue import unstarted
 from croncord.ports import LaunchRequest, LogKey, Vault
 from croncord.state.commands import RunResult
@@ -148,6 +149,7 @@ class Starter:
         self._fetch_given = fetch_given
         self._vault = vault
         self._ended_run = ended_run
+        self._pace = Pace()
 
     def starts_at_once(self, run: Run | None) -> bool:
         """Whether nothing but its claim keeps a run from starting."""
@@ -163,6 +165,7 @@ class Starter:
             return self._ended(key, RunState.FAILED, Reason.START_FAILED, str(outcome))
 
     async def _start(self, key: LogKey) -> RunResult | None:
+        await self._pace.turn()
         run = await self._wait_until_due(key)
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:

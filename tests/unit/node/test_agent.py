@@ -151,7 +151,16 @@ async def test_what_arrives_while_a_claim_is_under_way_goes_into_one_next_claim(
     await world.pass_time(1)
     assert {world.run(run_id).state for run_id in run_ids[-5:]} == {RunState.SUCCEEDED}
     assert len(world.commands(ClaimRuns)) <= 3
-    assert len(world.commands(FinishRuns)) <= 3
+
+
+async def test_the_results_of_scripts_that_end_together_are_agreed_together(world):
+    run_ids = [await world.trigger(Play(seconds=600)) for _ in range(20)]
+    await world.pass_time(1)
+    for part in world.machine.parts.values():
+        world.machine.end(part, 0, "killed")
+    await world.pass_time(1)
+    assert {world.run(run_id).state for run_id in run_ids[-5:]} == {RunState.KILLED}
+    assert [len(command.results) for command in world.commands(FinishRuns)] == [20]
 
 
 @pytest.mark.parametrize("weather", [["lost"], ["unknown"], ["lost", "unknown", "lost"]])

@@ -1,0 +1,74 @@
+"""The work for many runs leaves the event loop to requests in between."""
+
+import asyncio
+import threading
+import time
+from collections import Counter
+
+import pytest
+
+from croncord.node import pace
+from croncord.node.pace import Pace
+
+
+async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
+    it, rounds, passed = Pace(), 0, {}
+
+    async def work(number):
+        await it.turn()
+        passed[number] = rounds
+
+    everybody = asyncio.gather(*map(work, range(100)))
+    while not everybody.done():
+        rounds += 1
+        await asyncio.sleep(0)
+    assert list(passed) == list(range(100))
+    assert max(Counter(passed.values()).values()) == pace.TASKS_A_ROUND
+
+
+async def test_who_is_called_off_while_waiting_holds_up_nobody():
+    it = Pace()
+    waiting = [asyncio.create_task(it.turn()) for _ in range(60)]
+    for task in waiting[::3]:
+        await asyncio.sleep(0)
+        task.cancel()
+    async with asyncio.timeout(30):
+        await asyncio.wait(waiting)
+        await it.turn()
+    assert not any(task.cancelled() for task in waiting[1::3])
+
+
+async def most_at_once(it):
+    at_work, seen = set(), []
+
+    def work():
+        at_work.add(threading.get_ident())
+        time.sleep(0.02)
+        seen.append(len(at_work))
+        at_work.remove(threading.get_ident())
+
+    await asyncio.gather(*(it.to_thread(work) for _ in range(10)))
+    return max(seen)
+
+
+async def test_few_threads_work_at_once_also_after_some_failed(monkeypatch):
+    monkeypatch.setattr(pace, "HUNG_SECONDS", 600)
+    it = Pace()
+    for _ in range(pace.THREADS + 1):
+        with pytest.raises(ZeroDivisionError):
+            await it.to_thread(lambda: 1 / 0)
+    assert await most_at_once(it) == pace.THREADS
+
+
+async def test_threads_that_hang_hold_up_nobody_and_make_way_once(monkeypatch):
+    it, goes_on = Pace(), threading.Event()
+    hung = asyncio.gather(*(it.to_thread(goes_on.wait) for _ in range(pace.THREADS + 1)))
+    await asyncio.sleep(0)
+    try:
+        async with asyncio.timeout(30):
+            assert await it.to_thread(lambda: "done") == "done"
+    finally:
+        goes_on.set()
+    await hung
+    monkeypatch.setattr(pace, "HUNG_SECONDS", 600)
+    assert await most_at_once(it) == pace.THREADS
