@@ -153,6 +153,9 @@ def main() -> None:
         since = ours[0].nominal - AHEAD_SECONDS
         tell("a page of jobs just before", [ms for at, ms in pages.items() if -5 < at - since < 0])
         tell("a page of jobs meanwhile", [ms for at, ms in pages.items() if at >= since])
+        first, last = ours[0].nominal, max(start.at for start in ours)
+        starting = [ms for at, ms in pages.items() if first <= at <= last]
+        tell("of these, from the instant to the last start", starting)
 
 
 if __name__ == "__main__":
