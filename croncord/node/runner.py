@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import logging
 import sys
-import time
 from collections.abc import Coroutine, Iterable
 from functools import partial
 from pathlib import Path
@@ -251,8 +250,7 @@ class ProcessRunner:
         while True:
             await asyncio.sleep(STOPPED_LOOK_SECONDS)
             for attempt in tuple(self._attempts.values()):
-                is_due = attempt.supervision.order.get("not_before", 0.0) <= time.monotonic()
-                if is_due and not attempt.end.done():
+                if not attempt.end.done():
                     # Out of descriptors, perhaps: it is looked after again in a second.
                     with contextlib.suppress(OSError):
                         attempt.supervision.shim.keep_awake()
