@@ -35,6 +35,7 @@ async def test_who_is_called_off_while_waiting_holds_up_nobody():
     async with asyncio.timeout(30):
         await asyncio.wait(waiting)
         await it.turn()
+    assert any(task.cancelled() for task in waiting), "some were still waiting"
     assert not any(task.cancelled() for task in waiting[1::3])
 
 
