@@ -6,8 +6,6 @@ from functools import cache
 from pathlib import Path
 from statistics import median
 
-import pytest
-
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "croncord"
 MODULES = {
@@ -78,10 +76,10 @@ def imports(module: str) -> list[tuple[str, int]]:
     return found
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_imports_go_down_or_stay_in_the_room(module):
+def test_imports_go_down_or_stay_in_the_room():
     wrong = [
-        f"line {line}: {module} imports {target}"
+        f"{module}:{line} imports {target}"
+        for module in MODULES
         for target, line in imports(module)
         if target in MODULES
         and package(target) != package(module)
@@ -90,29 +88,30 @@ def test_imports_go_down_or_stay_in_the_room(module):
             or (floor(target) == floor(module) and floor(module) in (MACHINES, DOORS))
         )
     ]
-    assert wrong == []
+    assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("module", [name for name in MODULES if floor(name) in (SERVICES, DOORS)])
-def test_doors_and_desk_reach_machines_only_through_ports(module):
+def test_doors_and_desk_reach_machines_only_through_ports():
     wrong = [
-        f"line {line}: {module} imports {target}"
+        f"{module}:{line} imports {target}"
+        for module in MODULES
+        if floor(module) in (SERVICES, DOORS)
         for target, line in imports(module)
         if target in MODULES and floor(target) in (MACHINES, LEADER)
     ]
-    assert wrong == []
+    assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_a_library_is_known_in_one_room_only(module):
+def test_a_library_is_known_in_one_room_only():
     wrong = [
-        f"line {line}: {module} imports {target}"
+        f"{module}:{line} imports {target}"
+        for module in MODULES
         for target, line in imports(module)
         for library, homes in LIBRARIES.items()
         if (target == library or target.startswith(f"{library}."))
         and not any(module == home or module.startswith(f"{home}.") for home in homes)
     ]
-    assert wrong == []
+    assert not wrong, "\n".join(wrong)
 
 
 PURE = [name for name in MODULES if floor(name) in (GROUND, AGREEMENT)]
@@ -128,14 +127,14 @@ ALLOWED = {
 }
 
 
-@pytest.mark.parametrize("module", PURE)
-def test_ground_and_agreement_read_no_clock_no_randomness_and_no_machine(module):
+def test_ground_and_agreement_read_no_clock_no_randomness_and_no_machine():
     wrong = [
-        f"line {line}: {module} imports {target}"
+        f"{module}:{line} imports {target}"
+        for module in PURE
         for target, line in imports(module)
         if target.split(".")[0] in IMPURE - ALLOWED.get(module, set())
     ]
-    assert wrong == []
+    assert not wrong, "\n".join(wrong)
 
 
 def test_nothing_imports_in_a_circle():
@@ -170,10 +169,10 @@ def test_half_of_the_modules_have_at_most_170_lines():
     assert median(lines(path) for path in MODULES.values()) <= 170
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_no_module_has_a_name_that_says_nothing(module):
+def test_no_module_has_a_name_that_says_nothing():
     vague = {"utils", "util", "helpers", "helper", "common", "manager", "base", "misc"}
-    assert not vague & set(module.split("."))
+    wrong = [module for module in MODULES if vague & set(module.split("."))]
+    assert not wrong, "\n".join(wrong)
 
 
 def test_every_public_module_says_what_it_is_for():
