@@ -11,6 +11,7 @@ from typing import Annotated, Literal, get_args
 
 import msgspec
 
+from croncord.domain import level
 from croncord.domain.level import since
 
 CHANNEL_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9_.-]*$"
@@ -192,11 +193,14 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
 class Notice(_Value, frozen=True, kw_only=True):
     """What happened."""
 
-    kind: Annotated[Kind, since(2, "unusual", "success", "approval", "clock", "calendar", "report")]
+    # `level.since` here and in `Watch`: from Python 3.14 on, a plain `since` means the field.
+    kind: Annotated[
+        Kind, level.since(2, "unusual", "success", "approval", "clock", "calendar", "report")
+    ]
     at: _Moment
     job_id: str = ""
     job: str = ""
-    calendar: Annotated[str, since(2)] = ""
+    calendar: Annotated[str, level.since(2)] = ""
     """Of `calendar`: its name."""
     run_id: str = ""
     state: str = ""
@@ -208,9 +212,9 @@ class Notice(_Value, frozen=True, kw_only=True):
     signal: int | None = None
     failures: int = 0
     """How many runs in a row did not succeed."""
-    still: Annotated[int, since(2)] = 0
+    still: Annotated[int, level.since(2)] = 0
     """Of `recovery` and `success`: on how many other nodes the job is in trouble."""
-    must_end_by: Annotated[_Moment | None, since(2)] = None
+    must_end_by: Annotated[_Moment | None, level.since(2)] = None
     """Of `too_long`: when the run must have ended, if that is what it is told for."""
     since: _Moment | None = None
     """Of `late`: since when nothing succeeded."""
@@ -261,7 +265,7 @@ class Watch(_Value, frozen=True, kw_only=True):
     """What is wrong since the last success: kind of notice by lane (the node of an every-node job)."""
     long_runs: tuple[str, ...] = ()
     """Open runs that were told of as `too_long`."""
-    deadlines: Annotated[dict[str, bool], since(2)] = {}
+    deadlines: Annotated[dict[str, bool], level.since(2)] = {}
     """Open runs that were told of because of `must_end_by`; whether that time had come."""
     since: _Moment | None = None
     """With `expect_within_seconds`: the last success, or since when one is expected."""

@@ -1,5 +1,6 @@
 """Whole frames in memory, and how they are cut into blocks. Pure."""
 
+import builtins
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -24,7 +25,7 @@ class Chunk(NamedTuple):
     """Some whole frames, as stored."""
 
     offset: int
-    data: bytes
+    data: builtins.bytes
     source_end: int
     bytes: int
     """Bytes of output in it."""
