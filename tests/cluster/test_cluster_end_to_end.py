@@ -1,17 +1,15 @@
 """The whole path over real processes: create, watch, read elsewhere, kill, delete; then pull plugs."""
 
 import hashlib
-import itertools
-import os
-import time
+import random
 from datetime import UTC, datetime
-from pathlib import Path
 
 import psutil
 import pytest
 from fleet import wait_for
+from script_probes import EverySecond, Gate
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
 
 
 def create(node, name, script, **fields):
@@ -56,8 +54,8 @@ def test_a_job_runs_on_its_second_and_the_ledger_has_one_row_per_tick(fleet):
         items = fleet["n2"].get("/api/v1/runs?job=often&state=succeeded")["items"]
         return items if len(items) >= 3 else None
 
-    runs = wait_for(three_done, 20, "three runs")
-    fleet["n1"].call("DELETE", "/api/v1/jobs/often")
+    runs = wait_for(three_done, what="three runs")
+    fleet["n1"].change("DELETE", "/api/v1/jobs/often")
     nominal = [run["nominal_time"] for run in runs]
     assert len(set(nominal)) == len(nominal)
     assert nominal == sorted(nominal, reverse=True)
@@ -65,13 +63,12 @@ def test_a_job_runs_on_its_second_and_the_ledger_has_one_row_per_tick(fleet):
 
 
 def test_output_is_live_on_every_node_while_the_script_runs(fleet):
-    create(fleet["n1"], "slow", "echo first; sleep 30\n", schedule="@manual")
+    create(fleet["n1"], "slow", "echo first; sleep 3600\n", schedule="@manual")
     run = run_now(fleet["n1"], "slow")
     for node in fleet.nodes:
         wait_for(
             lambda node=node: node.call("GET", f"/api/v1/runs/{run['id']}/log").body == b"first\n",
-            10,
-            f"live output on {node.name}",
+            what=f"live output on {node.name}",
         )
     fleet["n3"].post(f"/api/v1/runs/{run['id']}/kill", {"grace_seconds": 1})
     assert fleet.wait_run(run["id"])["state"] == "killed"
@@ -90,7 +87,9 @@ def test_kill_from_any_node_ends_the_whole_tree_and_says_so(fleet):
     create(fleet["n1"], "stubborn", STUBBORN, schedule="@manual")
     run = run_now(fleet["n1"], "stubborn")
     running = fleet.wait_run(run["id"], "running")
-    wait_for(lambda: len(processes_of(run["id"])) >= 4, 10, "the tree to be up")
+    log = f"/api/v1/runs/{run['id']}/log"
+    wait_for(lambda: fleet["n1"].call("GET", log).body == b"ready\n", what="the script to run")
+    wait_for(lambda: len(processes_of(run["id"])) >= 4, what="the tree to be up")
     other = next(node for node in fleet.nodes if node.name != running["node"])
     answer = other.call("POST", f"/api/v1/runs/{run['id']}/kill", {"grace_seconds": 1})
     assert answer.status == 202
@@ -108,7 +107,7 @@ def test_a_time_limit_ends_the_run_as_timed_out(fleet):
     create(
         fleet["n1"],
         "long",
-        "sleep 60\n",
+        "sleep 3600\n",
         schedule="@manual",
         timeout_seconds=1,
         kill_grace_seconds=1,
@@ -119,7 +118,7 @@ def test_a_time_limit_ends_the_run_as_timed_out(fleet):
 
 
 def test_binary_output_comes_back_byte_for_byte_through_any_node(fleet):
-    data = os.urandom(50_000) + b"\xff\xfe\x00\r\n\x80"
+    data = random.Random(1).randbytes(50_000) + b"\xff\xfe\x00\r\n\x80"
     path = fleet.directory / "binary"
     path.write_bytes(data)
     create(fleet["n1"], "binary", f"cat {path}\n", schedule="@manual")
@@ -137,8 +136,7 @@ def test_a_large_python_script_with_crlf_line_ends_runs(fleet):
     )
     assert len(script) > 300_000
     create(fleet["n1"], "big", "placeholder\n", schedule="@manual")
-    answer = fleet["n2"].call("PUT", "/api/v1/jobs/big/script", script.encode())
-    assert answer.status in (200, 204)
+    fleet["n2"].change("PUT", "/api/v1/jobs/big/script", script.encode(), expect=(200, 204))
     run = fleet.wait_run(run_now(fleet["n1"], "big")["id"])
     log = fleet["n3"].call("GET", f"/api/v1/runs/{run['id']}/log").body
     assert (run["state"], log) == ("succeeded", b"ran 3\n")
@@ -166,15 +164,22 @@ def test_a_wrong_field_is_named_and_nothing_is_created(fleet, change, field):
     assert fleet["n1"].call("GET", "/api/v1/jobs/wrong").status == 404
 
 
-def test_the_output_is_still_readable_after_kill_9_of_the_node_that_ran_it(own_fleet):
-    fleet = own_fleet
-    create(fleet["n1"], "kept", "seq 1000; sleep 0.5\n", schedule="@manual")
+def test_leadership_is_handed_over_whichever_node_is_asked(fleet):
+    before, asked, _ = fleet.leader_first()
+    answer = asked.post("/api/v1/cluster/transfer-leader")
+    assert answer["leader"] != before.name
+    assert fleet.leader() is not before
+    fleet.wait_ready()
+
+
+def test_the_output_is_still_readable_after_kill_9_of_the_node_that_ran_it(reused_fleet):
+    fleet = reused_fleet
+    create(fleet["n1"], "kept", "seq 1000\n", schedule="@manual")
     run = fleet.wait_run(run_now(fleet["n1"], "kept")["id"])
     others = [node for node in fleet.nodes if node.name != run["node"]]
     wait_for(
         lambda: len(others[0].get(f"/api/v1/runs/{run['id']}")["log"]["copies"]) == 3,
-        15,
-        "three copies",
+        what="three copies",
     )
     fleet[run["node"]].kill()
     for node in others:
@@ -182,54 +187,48 @@ def test_the_output_is_still_readable_after_kill_9_of_the_node_that_ran_it(own_f
             lambda node=node: (
                 node.call("GET", f"/api/v1/runs/{run['id']}/log").body.count(b"\n") == 1000
             ),
-            15,
-            f"the output through {node.name}",
+            what=f"the output through {node.name}",
         )
 
 
-def witnesses(path: Path) -> list[str]:
-    return path.read_text().split() if path.exists() else []
-
-
-def test_after_kill_9_of_the_leader_ticks_go_on_and_none_runs_twice(own_fleet):
-    fleet = own_fleet
-    witness = fleet.directory / "witness"
-    script = f"echo $CRONCORD_NOMINAL_TIME >> {witness}\n"
-    create(fleet["n1"], "tick", script, schedule="* * * * * *", misfire={"policy": "run_all"})
-    wait_for(lambda: len(witnesses(witness)) >= 3, 20, "first ticks")
+def test_after_kill_9_of_the_leader_ticks_go_on_and_none_runs_twice(reused_fleet):
+    fleet = reused_fleet
+    ticks = EverySecond(fleet, misfire={"policy": "run_all"})
+    ticks.wait_runs(3)
     leader = fleet.leader()
     leader.kill()
-    killed_at = datetime.now(UTC).isoformat()
-    survivors = fleet.alive()
-    wait_for(lambda: sum(line > killed_at for line in witnesses(witness)) >= 3, 20, "new ticks")
-    for node in survivors:
-        shown = node.get("/api/v1/cluster")
-        assert shown["leader"] in {survivor.name for survivor in survivors}
-    survivors[0].post("/api/v1/jobs/tick/pause")
-    time.sleep(1)
-    lines = witnesses(witness)
-    assert len(set(lines)) == len(lines), "a tick was launched twice"
-    rows = survivors[0].get("/api/v1/runs?job=tick&limit=500")["items"]
-    nominal = sorted(row["nominal_time"] for row in rows)
-    seconds = [datetime.fromisoformat(value).timestamp() for value in nominal]
-    assert {b - a for a, b in itertools.pairwise(seconds)} == {1.0}, "a row per tick"
+    ticks.wait_runs(3, after=datetime.now(UTC))
+    assert fleet.leader() is not leader
+    leader.start()  # had it become leader only just before, it may have a run to report
+    fleet.wait_ready()
+    ticks.assert_ran_once_each_second()
 
 
-def test_a_restarted_node_adopts_its_running_script_and_reports_the_true_end(own_fleet):
-    fleet = own_fleet
-    create(fleet["n1"], "adopted", "sleep 4; echo done; exit 7\n", schedule="@manual")
+def wait_begun(node, run):
+    log = f"/api/v1/runs/{run['id']}/log"
+    wait_for(lambda: node.call("GET", log).body == b"begun\n", what="the script to run")
+
+
+def test_a_restarted_node_adopts_its_running_script_and_reports_the_true_end(reused_fleet):
+    fleet = reused_fleet
+    gate = Gate(fleet.directory / "adopted")
+    create(
+        fleet["n1"], "adopted", f"echo begun; {gate.wait}; echo done; exit 7\n", schedule="@manual"
+    )
     run = fleet.wait_run(run_now(fleet["n1"], "adopted")["id"], "running")
     node = fleet[run["node"]]
-    wait_for(lambda: processes_of(run["id"]), 10, "the script to run")
+    wait_begun(node, run)
     node.kill()
     node.start()
-    ended = fleet.wait_run(run["id"], seconds=40)
+    fleet.wait_ready()
+    gate.open()
+    ended = fleet.wait_run(run["id"])
     assert (ended["state"], ended["exit_code"], ended["attempt"]) == ("failed", 7, 1)
-    assert fleet["n1"].call("GET", f"/api/v1/runs/{run['id']}/log").body == b"done\n"
+    assert fleet["n1"].call("GET", f"/api/v1/runs/{run['id']}/log").body == b"begun\ndone\n"
 
 
-def test_everything_acknowledged_survives_kill_9_of_all_nodes_at_once(own_fleet):
-    fleet = own_fleet
+def test_everything_acknowledged_survives_kill_9_of_all_nodes_at_once(reused_fleet):
+    fleet = reused_fleet
     for index in range(20):
         create(fleet.nodes[index % 3], f"job-{index}", "true\n", schedule="@daily")
     for node in fleet.nodes:
@@ -240,49 +239,38 @@ def test_everything_acknowledged_survives_kill_9_of_all_nodes_at_once(own_fleet)
     assert fleet["n2"].get("/api/v1/jobs")["total"] == 20
 
 
-def test_with_no_majority_reads_are_answered_as_stale_and_changes_refused(own_fleet):
-    fleet = own_fleet
+def test_with_no_majority_reads_are_answered_as_stale_and_changes_refused(reused_fleet):
+    fleet = reused_fleet
     create(fleet["n1"], "seen", "true\n", schedule="@daily")
     last, *gone = fleet.nodes
-    wait_for(lambda: last.get("/api/v1/jobs?stale=allow")["total"] == 1, 10, "the copy")
+    wait_for(lambda: last.get("/api/v1/jobs")["total"] == 1, what="the copy")
     for node in gone:
         node.kill()
     wait_for(
-        lambda: last.call("GET", "/readyz").status == 503, 10, "the node to notice it is alone"
+        lambda: last.call("GET", "/readyz").status == 503, what="the node to notice it is alone"
     )
-    answer = last.call("GET", "/api/v1/jobs", timeout_seconds=20)
+    answer = last.call("GET", "/api/v1/jobs")
     assert answer.status == 200
     assert answer.json()["total"] == 1
     assert float(answer.headers["Croncord-Stale"]) > 0
-    refused = last.call(
-        "POST", "/api/v1/jobs", {"name": "x", "script": "true\n"}, timeout_seconds=20
-    )
+    refused = last.call("POST", "/api/v1/jobs", {"name": "x", "script": "true\n"})
     assert refused.status == 503
     assert refused.headers["Retry-After"]
     gone[0].start()
-    wait_for(
-        lambda: last.call("POST", "/api/v1/jobs", {"name": "y", "script": "true\n"}).status == 201,
-        20,
-        "changes to be possible again",
-    )
+    wait_for(last.is_ready, what="a quorum")
+    last.post("/api/v1/jobs", {"name": "y", "script": "true\n"}, expect=(201,))
 
 
-def test_leadership_is_handed_over_whichever_node_is_asked(own_fleet):
-    fleet = own_fleet
-    before = fleet.leader()
-    asked = next(node for node in fleet.nodes if node is not before)
-    answer = asked.post("/api/v1/cluster/transfer-leader")
-    assert answer["leader"] != before.name
-    assert fleet.leader() is not before
-
-
-def test_a_node_that_is_asked_to_stop_hands_over_and_leaves_its_script_running(own_fleet):
-    fleet = own_fleet
-    create(fleet["n1"], "calm", "sleep 6; echo end\n", schedule="@manual")
+def test_a_node_that_is_asked_to_stop_hands_over_and_leaves_its_script_running(reused_fleet):
+    fleet = reused_fleet
+    gate = Gate(fleet.directory / "calm")
+    create(fleet["n1"], "calm", f"echo begun; {gate.wait}; echo end\n", schedule="@manual")
     run = fleet.wait_run(run_now(fleet["n1"], "calm")["id"], "running")
     node = fleet[run["node"]]
-    wait_for(lambda: processes_of(run["id"]), 10, "the script to run")
+    wait_begun(node, run)
     assert node.stop() == 0
     assert processes_of(run["id"])
     node.start()
-    assert fleet.wait_run(run["id"], seconds=40)["state"] == "succeeded"
+    fleet.wait_ready()
+    gate.open()
+    assert fleet.wait_run(run["id"])["state"] == "succeeded"

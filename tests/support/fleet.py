@@ -1,42 +1,57 @@
 """Real nodes for tests: `croncord serve` processes on loopback, asked over HTTP like a user would."""
 
 import contextlib
+import fcntl
 import json
 import os
+import re
 import signal
 import socket
 import ssl
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.error
 import urllib.request
+from functools import cache
 from pathlib import Path
 from typing import Self
 
+import psutil
 from releases import Release
 
 from croncord.node.cgroup_root import remove_home
 
 TOKEN = "fleet-token-0123456789"
+HANG_SECONDS = 120
+"""Ends a test that hangs. It says nothing about how fast the product must be."""
+POLL_SECONDS = 0.05
+
+_UNUSED_PORTS = iter(range(11_000, 32_768))
+"""Above the ports that browsers refuse, and below those that Linux gives to outgoing connections."""
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports that nobody listens on right now, and that no test beside this one is given.
+    """Return unused ports and reserve them until this process ends.
 
-    A node's ports are free while it is down, and it needs them again.
+    A node needs its ports again after a restart, so no other test may get them while it is down.
     """
-    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-    ports = []
-    with contextlib.ExitStack() as stack:
-        while len(ports) < count:
-            probe = stack.enter_context(socket.socket())
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-            if port // 2 % workers == worker:  # Linux offers odd ports first
-                ports.append(port)
+    ports, locks = [], _port_locks()
+    while len(ports) < count:
+        port = next(_UNUSED_PORTS)
+        with contextlib.suppress(OSError), socket.socket() as probe:  # reserved, or in use
+            fcntl.lockf(locks, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+            probe.bind(("127.0.0.1", port))
+            ports.append(port)
     return ports
+
+
+@cache
+def _port_locks() -> int:
+    """Open the file in which each test process locks one byte per port."""
+    path = Path(tempfile.gettempdir()) / f"croncord-test-ports-{os.getuid()}"
+    return os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
 
 
 class Answer:
@@ -71,6 +86,7 @@ class FleetNode:
         """Which release it starts; None for the present code."""
         self.ca: Path | None = None
         """The authority that signed its certificate, once it has one."""
+        fleet.created.append(self)
 
     def start(self, *, environment: dict[str, str] | None = None) -> None:
         command = [*self.inside, sys.executable, *self.PROGRAM, "serve", *self._arguments]
@@ -89,9 +105,9 @@ class FleetNode:
     def kill(self) -> None:
         """Pull the plug on the daemon: SIGKILL, no goodbye."""
         self.signal(signal.SIGKILL)
-        self.process.wait(10)
+        self.process.wait(HANG_SECONDS)
 
-    def stop(self, seconds: float = 20) -> int:
+    def stop(self, seconds: float = HANG_SECONDS) -> int:
         """Ask it to end and return its exit status."""
         self.signal(signal.SIGTERM)
         return self.process.wait(seconds)
@@ -103,8 +119,24 @@ class FleetNode:
     def is_alive(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
-    def call(self, method: str, path: str, body=None, *, timeout_seconds=10, **headers) -> Answer:
+    def is_ready(self) -> bool:
+        """Whether `/readyz` answers 200. Fails with the node's log if its process has ended."""
+        assert self.is_alive, f"{self.name} ended:\n{self.log.read_text()[-2000:]}"
+        try:
+            return self.call("GET", "/readyz").status == 200
+        except OSError:
+            return False
+
+    def call(self, method: str, path: str, body=None, **options) -> Answer:
         """Make one request with the admin token; HTTP errors are answers too."""
+        try:
+            with self.open(method, path, body, **options) as answer:
+                return Answer(answer.status, answer.headers, answer.read())
+        except urllib.error.HTTPError as error:
+            return Answer(error.code, error.headers, error.read())
+
+    def open(self, method: str, path: str, body=None, *, timeout_seconds=HANG_SECONDS, **headers):
+        """Make one request with the admin token and return the response with its body unread."""
         data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data=data, method=method)  # noqa: S310
         request.add_header("Authorization", f"Bearer {TOKEN}")
@@ -112,13 +144,9 @@ class FleetNode:
             request.add_header("Content-Type", "application/json")
         for key, value in headers.items():
             request.add_header(key.replace("_", "-"), value)
-        try:
-            with urllib.request.urlopen(  # noqa: S310
-                request, timeout=timeout_seconds, context=self._trust()
-            ) as answer:
-                return Answer(answer.status, answer.headers, answer.read())
-        except urllib.error.HTTPError as error:
-            return Answer(error.code, error.headers, error.read())
+        return urllib.request.urlopen(  # noqa: S310
+            request, timeout=timeout_seconds, context=self._trust()
+        )
 
     def _trust(self) -> ssl.SSLContext | None:
         return ssl.create_default_context(cafile=self.ca) if self.ca else None
@@ -131,7 +159,19 @@ class FleetNode:
 
     def post(self, path: str, body=None, *, expect=(200, 201, 202, 204)):
         """POST and return the JSON."""
-        answer = self.call("POST", path, body if body is not None else {})
+        return self.change("POST", path, body if body is not None else {}, expect=expect)
+
+    def change(self, method: str, path: str, body=None, *, expect=(200, 201, 202, 204)):
+        """Make a change and return the JSON.
+
+        After a 503, which means that nothing was changed, it is sent again: an election may be under way.
+        """
+
+        deadline = time.monotonic() + HANG_SECONDS
+        answer = self.call(method, path, body)
+        while answer.status == 503 and 503 not in expect and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+            answer = self.call(method, path, body)
         assert answer.status in expect, (path, answer.status, answer.body[:500])
         return answer.json() if answer.body else None
 
@@ -141,6 +181,8 @@ class Fleet:
 
     def __init__(self, directory: Path, count: int = 3, *arguments: str) -> None:
         self.directory = directory
+        self.created: list[FleetNode] = []
+        """All nodes to stop at the end, including those that never joined or have left."""
         self.token_file = directory / "token"
         self.token_file.write_text(TOKEN)
         secret = directory / "secret"
@@ -160,24 +202,70 @@ class Fleet:
         ]
 
     def __enter__(self) -> Self:
-        for node in self.nodes:
-            node.start()
-        self.wait_ready()
+        try:
+            self.start_cluster()
+        except BaseException:
+            self.close()
+            raise
         return self
 
     def __exit__(self, *_error) -> None:
+        self.close()
+
+    def running(self, program: tuple[str, ...]) -> Self:
+        """Use that program for all nodes from their next start on, see `tuned_nodes`."""
         for node in self.nodes:
+            node.PROGRAM = program
+        return self
+
+    def start_cluster(self) -> None:
+        """Start all nodes and wait until every feature can be used."""
+        self.start_nodes()
+        self.wait_ready()
+        if all(node.release is None for node in self.nodes):
+            wait_for(self._has_newest_level, what="the newest cluster feature level")
+
+    def start_nodes(self) -> None:
+        """Start the nodes that do not run."""
+        for node in self.nodes:
+            if not node.is_alive:
+                node.start()
+
+    def _has_newest_level(self) -> bool:
+        level = self.nodes[0].get("/api/v1/cluster")["level"]
+        return level["agreed"] == level["newest"]
+
+    def close(self) -> None:
+        """Stop all nodes, and the scripts that would outlive them."""
+        for node in self.created:
             if node.is_alive:
                 with contextlib.suppress(ProcessLookupError):
                     node.signal(signal.SIGCONT)
                     node.signal(signal.SIGTERM)
-        for node in self.nodes:
+        for node in self.created:
             if node.process is not None:
                 try:
                     node.process.wait(15)
                 except subprocess.TimeoutExpired:
                     node.kill()
+        for shim in self.shims():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                for process in [shim, *shim.children(recursive=True)]:
+                    with contextlib.suppress(psutil.NoSuchProcess):
+                        process.kill()
+        for node in self.created:
             remove_home(node.data_dir / "runs")
+
+    def shims(self) -> list[psutil.Process]:
+        """Return the processes that work in the run directories of this fleet's nodes."""
+        inside = re.compile(rf"{re.escape(str(self.directory.resolve()))}/[^/]+/runs\b")
+        found = []
+        for pid in psutil.pids():
+            with contextlib.suppress(psutil.Error):  # ended meanwhile, or of another user
+                process = psutil.Process(pid)
+                if inside.match(process.cwd()):
+                    found.append(process)
+        return found
 
     def __getitem__(self, name: str) -> FleetNode:
         return next(node for node in self.nodes if node.name == name)
@@ -185,21 +273,20 @@ class Fleet:
     def alive(self) -> list[FleetNode]:
         return [node for node in self.nodes if node.is_alive]
 
-    def wait_ready(self, seconds: float = 120) -> None:
+    def wait_ready(self, seconds: float = HANG_SECONDS) -> None:
         """Wait until every living node says it is caught up, knows all and has heard of the living."""
         for node in self.alive():
             wait_for(lambda node=node: self._is_ready(node), seconds, f"{node.name} ready")
 
     def _is_ready(self, node: FleetNode) -> bool:
-        if not node.is_alive:
-            raise AssertionError(f"{node.name} ended:\n{node.log.read_text()[-2000:]}")
+        if not node.is_ready():
+            return False
         try:
-            if node.call("GET", "/readyz").status != 200:
-                return False
             known = node.get("/api/v1/nodes")["items"]
         except (OSError, AssertionError):
             return False
-        heard = {each["name"] for each in known if each["cpu_percent"] is not None}
+        up = [each for each in known if each["state"] != "down"]
+        heard = {each["name"] for each in up if each["cpu_percent"] is not None}
         return len(known) == len(self.nodes) and heard >= {each.name for each in self.alive()}
 
     def leader(self) -> FleetNode:
@@ -217,13 +304,17 @@ class Fleet:
             found = self[names.pop()]
             return found if found.is_alive else None
 
-        return wait_for(agreed, 60, "a leader that all agree on")
+        return wait_for(agreed, what="a leader that all agree on")
 
     def followers(self) -> list[FleetNode]:
-        leader = self.leader()
-        return [node for node in self.alive() if node is not leader]
+        return self.leader_first()[1:]
 
-    def wait_run(self, run_id: str, *states: str, node=None, seconds: float = 30) -> dict:
+    def leader_first(self) -> list[FleetNode]:
+        """Return the living nodes, the leader first. Unlike two calls, it names no node twice."""
+        leader = self.leader()
+        return [leader, *(node for node in self.alive() if node is not leader)]
+
+    def wait_run(self, run_id: str, *states: str, node=None, seconds: float = HANG_SECONDS) -> dict:
         """Wait until a run is in one of the states (any final one when none is named)."""
         final = states or (
             "succeeded",
@@ -245,7 +336,7 @@ class Fleet:
         return wait_for(reached, seconds, f"run {run_id} in {final}")
 
 
-def wait_for(check, seconds: float, what: str):
+def wait_for(check, seconds: float = HANG_SECONDS, what: str = "a condition"):
     """Return the first true value of `check`, asked every 50 ms; fail after `seconds`.
 
     A node that is too busy to answer, or just starting, is asked again.
@@ -258,4 +349,4 @@ def wait_for(check, seconds: float, what: str):
         except OSError as error:
             silence = error
         assert time.monotonic() < deadline, f"waited {seconds} s for {what} ({silence=})"
-        time.sleep(0.05)
+        time.sleep(POLL_SECONDS)
