@@ -7,13 +7,13 @@ import asyncio
 import contextlib
 import os
 import signal
-import time
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 from msgspec import structs
+from waiting import HANG_SECONDS, eventually, wait_until
 
 from croncord.clock import ManualClock, SystemClock
 from croncord.domain.lifecycle import Reason, RunState
@@ -104,14 +104,27 @@ class MemoryLogs:
 
     async def until_output(self, key, wanted: bytes) -> None:
         """Wait until a script has printed something."""
-        while key not in self.held or wanted not in self.output(key):
-            await asyncio.sleep(0.005)
+        await eventually(lambda: key in self.held and wanted in self.output(key), repr(wanted))
+
+
+class Gate:
+    """A flag file. Formatted into a shell script, it waits there until the test opens it."""
+
+    def __init__(self, path: Path):
+        self.path = path
+
+    def __str__(self) -> str:
+        return f"until [ -e '{self.path}' ]; do sleep 0.01; done"
+
+    def open(self) -> None:
+        self.path.touch()
 
 
 class Bench:
     """A runner, its store, and shorthands to use them."""
 
     def __init__(self, directory: Path, groups: CgroupRoot = NO_GROUPS):
+        self._directory = directory
         self.runs = directory / "runs"
         self.logs = MemoryLogs()
         self.groups = groups
@@ -120,6 +133,10 @@ class Bench:
 
     def fresh_runner(self) -> ProcessRunner:
         return ProcessRunner(self.runs, self.logs, SystemClock(), groups=self.groups)
+
+    def gate(self) -> Gate:
+        self._count += 1
+        return Gate(self._directory / f"gate{self._count}")
 
     def request(self, script: str | bytes, **changes) -> LaunchRequest:
         self._count += 1
@@ -143,6 +160,20 @@ class Bench:
     async def run(self, script: str | bytes, **changes) -> tuple[LogKey, ProcessEnd]:
         key = await self.launch(script, **changes)
         return key, await self.runner.wait(key)
+
+    async def run_to_timeout(self, setup: str, rest: str, **changes) -> tuple[LogKey, ProcessEnd]:
+        """Run a script whose timeout expires after `setup` has completed.
+
+        The shim measures the timeout on the real clock. A run that was not set up by then says
+        nothing about the product, so the next one gets a longer timeout.
+        """
+        for seconds in (1, 8, HANG_SECONDS):
+            is_set_up = self.gate().path
+            script = f"{setup}\n: > '{is_set_up}'\n{rest}"
+            key, end = await self.run(script, timeout_seconds=seconds, **changes)
+            if is_set_up.exists():
+                return key, end
+        raise AssertionError(f"the script did not complete its setup: {end}")
 
     def processes_of(self, key: LogKey) -> list[int]:
         """Living processes that carry the mark of a run, without its shim."""
@@ -196,10 +227,14 @@ def group_home(tmp_path) -> Iterator[CgroupRoot]:
     if not home.is_used:
         pytest.skip(home.lacking)
     yield home
-    # What a test killed takes a moment to leave.
-    while home.places("any", []) and not home.close():
+
+    def is_removed():
+        if not home.places("any", []) or home.close():
+            return True
         home.tidy(())
-        time.sleep(0.01)
+        return False
+
+    wait_until(is_removed, "killed processes to leave their control groups")
 
 
 @pytest.fixture

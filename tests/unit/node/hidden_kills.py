@@ -1,7 +1,8 @@
 """Run by `test_hidden_processes` as nobody, where `/proc` hides the processes of other users."""
 
-import asyncio
 import os
+
+from waiting import eventually
 
 from croncord.node import kill
 
@@ -16,8 +17,7 @@ async def test_a_child_that_became_another_user_is_named_as_surviving(bench):
     key = await bench.launch(f"{become_root} --reuid 0 --clear-groups sleep 30 & echo $!; wait")
     await bench.logs.until_output(key, b"\n")
     child = int(bench.logs.output(key))
-    while _may_signal(child):  # it has not become root yet
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not _may_signal(child), "the child to become root")
     await bench.runner.kill(key, grace_seconds=0)
     end = await bench.runner.wait(key)
     assert (end.outcome, end.survivors) == ("killed", (child,))

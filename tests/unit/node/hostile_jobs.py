@@ -22,6 +22,8 @@ class Hostile(msgspec.Struct, frozen=True, kw_only=True):
     kill_when: bytes = b""
     """End it with `grace_seconds` as soon as it has printed this."""
     grace_seconds: int = 0
+    continue_when: bytes = b""
+    """Create the file `{place}/continue` as soon as this output is stored."""
     outcome: str = "exited"
     grouped_outcome: str = ""
     """The outcome where runs have control groups with all controllers, if it is another."""
@@ -79,7 +81,7 @@ HOSTILE = [
         name="takes its time after TERM",
         script="trap 'sleep 0.3; echo clean; exit 9' TERM; echo ready; while :; do sleep 0.1; done",
         kill_when=b"ready",
-        grace_seconds=5,
+        grace_seconds=60,
         outcome="killed",
         exit_code=9,
         stdout=b"ready\nclean\n",
@@ -104,7 +106,7 @@ HOSTILE = [
     Hostile(
         name="stops itself",
         script="kill -STOP $$",
-        changes={"timeout_seconds": 1, "kill_grace_seconds": 5},
+        changes={"timeout_seconds": 1, "kill_grace_seconds": 60},
         outcome="timed_out",
         signal=15,
     ),
@@ -196,7 +198,7 @@ HOSTILE = [
     ),
     Hostile(
         name="prints after its end",
-        script="(sleep 0.3; echo late) & echo early",
+        script="(while kill -0 $$ 2>&-; do sleep 0.01; done; echo late) & echo early",
         exit_code=0,
         stdout=b"early\nlate\n",
     ),
@@ -215,7 +217,9 @@ HOSTILE = [
     ),
     Hostile(
         name="empties its own spool",
-        script='echo one; sleep 0.2; : > "$(dirname "$0")/spool"; sleep 0.1; exit 6',
+        script="echo one; until [ -e '{place}/continue' ]; do sleep 0.01; done; "
+        ': > "$(dirname "$0")/spool"; exit 6',
+        continue_when=b"one\n",
         exit_code=6,
         stdout=b"one\n",
     ),
@@ -248,7 +252,8 @@ HOSTILE = [
     ),
     Hostile(
         name="orphans that end later",
-        script="for i in $(seq 50); do (sleep 0.1 >&- 2>&- &); done; sleep 0.4; exit 3",
+        script="for pid in $(for i in $(seq 50); do (sleep 0.1 >&- 2>&- & echo $!); done); do "
+        "while kill -0 $pid 2>&-; do sleep 0.01; done; done; exit 3",
         exit_code=3,
     ),
     Hostile(
@@ -312,7 +317,7 @@ HOSTILE = [
     Hostile(
         name="keeps the processor busy",
         script="while :; do :; done",
-        changes={"timeout_seconds": 1, "kill_grace_seconds": 5, "nice": 19},
+        changes={"timeout_seconds": 1, "kill_grace_seconds": 60, "nice": 19},
         outcome="timed_out",
         signal=15,
     ),

@@ -3,7 +3,6 @@
 # Tests may wait for a disk.
 # ruff: noqa: ASYNC240
 
-import asyncio
 import json
 import os
 import shutil
@@ -13,6 +12,8 @@ import textwrap
 from pathlib import Path
 
 import pytest
+import waiting
+from waiting import eventually
 
 import croncord
 from croncord.frames import END, HEADER_BYTES
@@ -21,7 +22,7 @@ from croncord.ports import LogKey
 
 DAEMON = """
     import asyncio, sys
-    sys.path.insert(0, sys.argv[2])
+    sys.path[:0] = sys.argv[2].split(":")
     from conftest import Bench
     from pathlib import Path
     from croncord.ports import LogKey
@@ -32,7 +33,7 @@ DAEMON = """
         for n, script in enumerate(sys.argv[3:]):
             await bench.runner.launch(bench.request(script, key=LogKey(f"{bench.PREFIX}{n}", 1)))
         print("up", flush=True)
-        await asyncio.sleep(60)
+        await asyncio.Event().wait()
 
     asyncio.run(main())
 """
@@ -44,7 +45,7 @@ def daemon_killed_with(bench):
 
     def start(*scripts: str, program: Path | None = None) -> list[LogKey]:
         source = textwrap.dedent(DAEMON).replace("{bench.PREFIX}", prefix(bench))
-        here = str(Path(__file__).parent)
+        here = f"{Path(__file__).parent}:{Path(waiting.__file__).parent}"
         daemon = subprocess.Popen(
             [sys.executable, "-c", source, str(bench.runs.parent), here, *scripts],
             stdout=subprocess.PIPE,
@@ -78,10 +79,17 @@ def directory(bench, key) -> str:
 async def test_runs_go_on_while_the_daemon_is_dead_and_end_with_their_true_result(
     bench, daemon_killed_with
 ):
-    count = "for i in $(seq 40); do echo line $i; sleep 0.01; done; "
-    keys = daemon_killed_with(count + "exit 7", "echo quick; exit 3", count + "kill -9 $$")
-    await asyncio.sleep(0.1)
+    daemon_is_dead, daemon_is_back = bench.gate(), bench.gate()
+    count = (
+        f"seq -f 'line %g' 10; {daemon_is_dead}; seq -f 'line %g' 11 30; "
+        f"{daemon_is_back}; seq -f 'line %g' 31 40; "
+    )
+    quick = f"{daemon_is_dead}; echo quick; exit 3"
+    keys = daemon_killed_with(count + "exit 7", quick, count + "kill -9 $$")
+    daemon_is_dead.open()
+    await eventually(lambda: rundir.read_json(directory(bench, keys[1]), "result"))
     assert await restart(bench) == keys
+    daemon_is_back.open()
     ends = [await bench.runner.wait(key) for key in keys]
     assert [(e.outcome, e.exit_code, e.signal) for e in ends] == [
         ("exited", 7, None),
@@ -93,10 +101,14 @@ async def test_runs_go_on_while_the_daemon_is_dead_and_end_with_their_true_resul
 
 
 async def test_a_restart_in_the_middle_of_the_output_neither_loses_nor_doubles_any(bench):
-    key = await bench.launch("for i in $(seq 60); do echo line $i; sleep 0.01; done")
-    for wanted in (b"line 10\n", b"line 20\n", b"line 30\n"):
-        await bench.logs.until_output(key, wanted)
+    gates = {line: bench.gate() for line in (10, 20, 30, 40)}
+    waits = " ".join(f"{line}) {gate};;" for line, gate in gates.items())
+    key = await bench.launch(f"for i in $(seq 60); do echo line $i; case $i in {waits} esac; done")
+    for line in (10, 20, 30):
+        await bench.logs.until_output(key, b"line %d\n" % line)
+        gates[line].open()
         assert await restart(bench) == [key]
+    gates[40].open()
     assert (await bench.runner.wait(key)).exit_code == 0
     assert bench.logs.output(key) == b"".join(b"line %d\n" % i for i in range(1, 61))
 
@@ -108,8 +120,7 @@ async def test_what_was_printed_while_the_daemon_was_away_is_told_once(bench, tm
     await bench.logs.until_output(key, b"before")
     await bench.runner.stop()
     flag.touch()
-    while rundir.read_json(directory(bench, key), "result") is None:
-        await asyncio.sleep(0.01)
+    await eventually(lambda: rundir.read_json(directory(bench, key), "result"))
     await restart(bench)
     end = await bench.runner.wait(key)
     assert end.excerpt == "before\n::notice meanwhile\nafter"
@@ -117,7 +128,7 @@ async def test_what_was_printed_while_the_daemon_was_away_is_told_once(bench, tm
 
 
 async def test_a_kill_works_after_the_daemon_came_back(bench, daemon_killed_with):
-    (key,) = daemon_killed_with("trap '' TERM; setsid sleep 60 & while :; do sleep 1; done")
+    (key,) = daemon_killed_with("trap '' TERM; setsid sleep 600 & while :; do sleep 1; done")
     await restart(bench)
     await bench.runner.kill(key, grace_seconds=0)
     end = await bench.runner.wait(key)
@@ -130,7 +141,7 @@ async def test_a_kill_works_when_the_program_that_started_the_script_was_removed
 ):
     program = tmp_path / "old"
     shutil.copytree(Path(croncord.__file__).parent, program / "croncord")
-    (key,) = daemon_killed_with("sleep 60 & wait", program=program)
+    (key,) = daemon_killed_with("sleep 600 & wait", program=program)
     shim = rundir.read_json(directory(bench, key), "meta")["pid"]
     assert str(program) in Path(f"/proc/{shim}/cmdline").read_text()
     shutil.rmtree(
@@ -155,17 +166,22 @@ async def test_a_result_is_kept_until_it_is_forgotten(bench):
 
 
 async def test_the_zygote_ends_with_the_daemon_and_the_shim_stays(bench, daemon_killed_with):
-    (key,) = daemon_killed_with("sleep 60")
+    (key,) = daemon_killed_with("sleep 600")
     meta = rundir.read_json(directory(bench, key), "meta")
     assert kill.is_running(meta["pid"], meta["started"])
-    parent = kill.look(meta["pid"]).parent
-    while "zygote" in Path(f"/proc/{parent}/cmdline").read_text():
-        await asyncio.sleep(0.01)
+
+    def has_left_the_zygote():
         parent = kill.look(meta["pid"]).parent
+        try:
+            return "zygote" not in Path(f"/proc/{parent}/cmdline").read_text()
+        except (FileNotFoundError, ProcessLookupError):  # it exited just now: check the new parent
+            return False
+
+    await eventually(has_left_the_zygote)
 
 
 async def test_a_machine_that_restarted_leaves_a_lost_run_with_the_output_so_far(bench):
-    key = await bench.launch("echo one; echo two; sleep 60")
+    key = await bench.launch("echo one; echo two; sleep 600")
     await bench.logs.until_output(key, b"two")
     await bench.runner.stop()
     bench.end_everything()
@@ -185,7 +201,10 @@ async def test_a_machine_that_restarted_leaves_a_lost_run_with_the_output_so_far
 
 @pytest.mark.parametrize("damage", ["shorter", "missing", "zeros"])
 async def test_a_spool_the_disk_lost_does_not_harm_what_the_store_holds(bench, damage):
-    key = await bench.launch("echo one; sleep 0.05; echo two; sleep 60")
+    gate = bench.gate()
+    key = await bench.launch(f"echo one; {gate}; echo two; sleep 600")
+    await bench.logs.until_output(key, b"one")
+    gate.open()
     await bench.logs.until_output(key, b"two")
     await bench.runner.stop()
     bench.end_everything()

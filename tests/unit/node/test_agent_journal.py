@@ -96,7 +96,9 @@ async def test_no_note_is_lost_when_the_file_is_written_afresh_just_then(path, m
     writing = []
     for key in keys:
         writing.append(asyncio.create_task(journal.write(Note.STARTING, [key])))
-        await asyncio.sleep(0.0003)
+        await asyncio.sleep(0)
+        while journal._unwritten:  # the next note arrives just as the flush of this one starts
+            await asyncio.sleep(0)
     await asyncio.gather(*writing)
     journal.close()
     again = opened(path)

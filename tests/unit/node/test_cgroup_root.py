@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 import pytest
+from waiting import wait_until
 
 from croncord.node.cgroup import Cgroup
 from croncord.node.cgroup_root import find_home, label_of
@@ -269,8 +270,7 @@ def test_freeze_and_kill_ends_all_of_it():
                 group.join()
                 os.execv("/bin/sleep", ["sleep", "600"])  # noqa: S606  a process to end
             children.append(pid)
-        while sorted(group.pids()) != sorted(children):
-            os.sched_yield()
+        wait_until(lambda: sorted(group.pids()) == sorted(children))
         group.kill()
         assert [os.waitpid(pid, 0)[1] for pid in children] == [9, 9, 9]
     finally:

@@ -5,8 +5,9 @@ import threading
 import time
 
 import pytest
+from waiting import HANG_SECONDS, eventually
 
-from croncord.node import crowd, order
+from croncord.node import crowd, order, rundir
 
 
 @pytest.fixture
@@ -15,7 +16,7 @@ def straggler(monkeypatch):
     place, goes_on = order._place_script, threading.Event()
 
     def hesitate(here, account, content):
-        assert content != b"slow" or goes_on.wait(60)
+        assert content != b"slow" or goes_on.wait(2 * HANG_SECONDS)
         place(here, account, content)
 
     monkeypatch.setattr(order, "_place_script", hesitate)
@@ -26,15 +27,28 @@ def straggler(monkeypatch):
 
 async def begin_slow(bench, instant):
     slow = asyncio.create_task(bench.run("slow", not_before=instant))
-    await asyncio.sleep(0.05)
+    await eventually(lambda: bench.runner.running)
+    await asyncio.sleep(0)  # it joins its crowd in its first step
     return slow
 
 
-async def test_output_and_result_wait_for_the_last_start_and_are_whole(bench, straggler):
+async def test_output_and_result_wait_for_the_last_start_and_are_whole(
+    bench, straggler, monkeypatch
+):
+    all_started, waiting = crowd.Crowd.all_started, []
+
+    async def observed(self):
+        waiting.append(self)
+        await all_started(self)
+        waiting.remove(self)
+
+    monkeypatch.setattr(crowd.Crowd, "all_started", observed)
     instant = time.monotonic()
     slow = await begin_slow(bench, instant)
     key = await bench.launch("echo quick; exit 3", not_before=instant + 0.001)
-    await asyncio.sleep(0.3)
+    directory = str(bench.runs / order.directory_name(key))
+    await eventually(lambda: rundir.read_json(directory, rundir.RESULT), "the script to end")
+    await eventually(lambda: waiting, "the runner to wait for the other start")
     assert key not in bench.logs.held
     straggler.set()
     assert (await bench.runner.wait(key)).exit_code == 3
@@ -49,7 +63,7 @@ async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
     monkeypatch.setattr(crowd, "PATIENCE_SECONDS", patience_seconds)
     instant = time.monotonic()
     slow = await begin_slow(bench, instant - apart_seconds)
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(HANG_SECONDS):
         assert (await bench.run("exit 3", not_before=instant))[1].exit_code == 3
     assert not slow.done()
     straggler.set()
@@ -60,6 +74,6 @@ async def test_one_that_is_ended_before_the_instant_waits_for_nobody():
     instant = time.monotonic() + 600
     both = crowd.Crowd(0.0).joined_by(instant).joined_by(instant)
     both.note_start()
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(HANG_SECONDS):
         await both.all_started()
     both.note_start()

@@ -4,20 +4,25 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
+from waiting import wait_until
 
 from croncord.node import freezer_worker
 from croncord.node.freezer_worker import look
 
+WORKER = """
+import os, runpy, sys, time
+time.sleep = lambda seconds: seconds > 60 and os.read(0, 1)
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+"""Runs the worker so that a freeze of minutes lasts until its standard input is closed."""
+
 
 def wait_for_state(pid, letters):
-    give_up_at = time.monotonic() + 30
-    while look(pid)[0] not in letters:
-        assert time.monotonic() < give_up_at, look(pid)
-        time.sleep(0.01)
+    wait_until(lambda: look(pid)[0] in letters, f"process state {letters}")
 
 
 def children(pid):
@@ -33,16 +38,15 @@ def sleeper():
 
 
 def test_it_stands_still_and_goes_on_though_a_watcher_and_the_request_die(sleeper):
-    watcher = subprocess.Popen(
-        [sys.executable, "-I", "-S", freezer_worker.__file__, str(sleeper.pid), "0.5"]
-    )
-    wait_for_state(sleeper.pid, "T")
-    (other,) = children(watcher.pid)
-    for pid in (watcher.pid, other):
-        os.kill(pid, signal.SIGTERM)
-    watcher.kill()
-    watcher.wait()
-    assert look(sleeper.pid)[0] == "T"
+    command = [sys.executable, "-I", "-S", "-c", WORKER, freezer_worker.__file__]
+    with subprocess.Popen([*command, str(sleeper.pid), "600"], stdin=subprocess.PIPE) as watcher:
+        wait_for_state(sleeper.pid, "T")
+        (other,) = children(watcher.pid)
+        for pid in (watcher.pid, other):
+            os.kill(pid, signal.SIGTERM)
+        watcher.kill()
+        watcher.wait()
+        assert look(sleeper.pid)[0] == "T"
     wait_for_state(sleeper.pid, "S")
 
 

@@ -1,31 +1,48 @@
 """Jobs that misbehave: each ends as the document says, leaves nothing, and harms no neighbour."""
 
-import asyncio
+import fcntl
 import os
 import signal
 from pathlib import Path
 
 import pytest
 from hostile_jobs import HOSTILE, IS_ROOT, Hostile
+from waiting import eventually
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "hostile-jobs.md"
 NEIGHBOUR = "echo up; while [ ! -e '{flag}' ]; do sleep 0.02; done; echo done; exit 7"
 
 
+@pytest.fixture
+def exclusive_user(job):
+    """Run the jobs of one user one at a time: parallel tests would kill and count each other."""
+    with Path(__file__).open() as lock:
+        if job.user:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 async def end_of(bench, job: Hostile, place: Path):
     changes = job.changes | ({"user": job.user} if job.user else {})
+    if job.grouped_outcome and not bench.groups.lacking:
+        changes["timeout_seconds"] = None  # the control group ends it, however long that takes
     key = await bench.launch(job.script.replace("{place}", str(place)), **changes)
+    if job.continue_when:
+        await bench.logs.until_output(key, job.continue_when)
+        (place / "continue").touch()
     if job.outcome == "killed":
         await bench.logs.until_output(key, job.kill_when)
         await bench.runner.kill(key, grace_seconds=job.grace_seconds)
     return key, await bench.runner.wait(key)
 
 
+@pytest.mark.usefixtures("exclusive_user")
 @pytest.mark.parametrize("job", HOSTILE, ids=lambda job: job.name.replace(" ", "_"))
 async def test_a_hostile_job_ends_as_the_document_says(bench, tmp_path, job):
     await meet(bench, tmp_path, job)
 
 
+@pytest.mark.usefixtures("exclusive_user")
 @pytest.mark.parametrize("job", HOSTILE, ids=lambda job: job.name.replace(" ", "_"))
 async def test_a_hostile_job_in_a_control_group_ends_so_too(grouped_bench, tmp_path, job):
     await meet(grouped_bench, tmp_path, job)
@@ -72,8 +89,7 @@ async def test_what_cleaned_its_environment_is_gone_too(bench, tmp_path):
     pids = tmp_path / "pids"
     script = f"(env -i setsid bash -c 'echo $$ > {pids}; exec sleep 600' >&- 2>&- &); sleep 600"
     key = await bench.launch(script)
-    while not pids.exists() or not pids.read_text().strip():
-        await asyncio.sleep(0.01)
+    await eventually(lambda: pids.exists() and pids.read_text().strip())
     await bench.runner.kill(key, grace_seconds=0)
     await bench.runner.wait(key)
     with pytest.raises(ProcessLookupError):

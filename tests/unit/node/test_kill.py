@@ -8,10 +8,12 @@ import subprocess
 import sys
 
 import pytest
+from waiting import HANG_SECONDS, eventually, wait_until
 
 from croncord.node import kill
 from croncord.node.clearing import end_runs
 from croncord.node.rundir import read_json
+from croncord.node.shim_handle import ShimHandle
 from croncord.ports import LogKey
 
 PYTHON = f"#!{sys.executable} -I\n"
@@ -22,7 +24,10 @@ FAMILY = {
     "a child in a session of its own": "setsid sleep 60 &\necho ready\nwait",
     "a child that ignores TERM": "(trap '' TERM; echo ready; while :; do sleep 1; done) & wait",
     "a main process that ignores TERM": "trap '' TERM\necho ready\nwhile :; do sleep 1; done",
-    "a main process that stopped itself": "(sleep 0.05; echo ready) & kill -STOP $$",
+    "a main process that stopped itself": (
+        "(until grep -q '^State:.T' /proc/$$/status; do sleep 0.01; done; echo ready) & "
+        "kill -STOP $$"
+    ),
     "a pipeline": "yes | sleep 60 &\necho ready\nwait",
     "a daemon that forked twice": (
         PYTHON + "import os, time\n"
@@ -91,7 +96,7 @@ async def test_term_lets_a_script_clean_up_within_the_grace(bench, tmp_path):
         "echo ready\nwhile :; do sleep 0.05; done"
     )
     await bench.logs.until_output(key, b"ready")
-    await bench.runner.kill(key, grace_seconds=30)
+    await bench.runner.kill(key, grace_seconds=HANG_SECONDS)
     end = await bench.runner.wait(key)
     assert (end.outcome, end.exit_code, end.signal) == ("killed", 7, None)
     assert (tmp_path / "witness").read_text() == "cleaned\n"
@@ -107,9 +112,9 @@ async def test_a_second_kill_shortens_the_grace(bench):
 
 
 async def test_a_script_is_ended_at_its_time_limit_and_keeps_what_it_printed(bench):
-    key, end = await bench.run(
-        "trap '' TERM\necho before; setsid sleep 60 & while :; do sleep 1; done",
-        timeout_seconds=1,
+    key, end = await bench.run_to_timeout(
+        "trap '' TERM\necho before; setsid sleep 60 &",
+        "while :; do sleep 1; done",
         kill_grace_seconds=0,
     )
     assert (end.outcome, end.signal, end.survivors) == ("timed_out", signal.SIGKILL, ())
@@ -119,12 +124,15 @@ async def test_a_script_is_ended_at_its_time_limit_and_keeps_what_it_printed(ben
 
 async def test_a_kill_does_not_touch_another_run(bench):
     victim = await bench.launch("echo ready; sleep 60")
-    neighbour = await bench.launch("echo ready; sleep 0.3; exit 0")
+    gate = bench.gate()
+    neighbour = await bench.launch(f"echo ready; {gate}; exit 0")
     await bench.logs.until_output(victim, b"ready")
     await bench.logs.until_output(neighbour, b"ready")
     await bench.runner.kill(victim, grace_seconds=0)
     assert (await bench.runner.wait(victim)).outcome == "killed"
-    assert (await bench.runner.wait(neighbour)).outcome == "exited"
+    gate.open()
+    end = await bench.runner.wait(neighbour)
+    assert (end.outcome, end.exit_code) == ("exited", 0)
 
 
 async def test_killing_what_has_ended_changes_nothing(bench):
@@ -133,14 +141,13 @@ async def test_killing_what_has_ended_changes_nothing(bench):
     assert await bench.runner.wait(key) == end
 
 
-async def test_a_kill_works_when_the_script_stopped_its_own_shim(bench):
+async def test_a_kill_works_when_the_script_stopped_its_own_shim(bench, monkeypatch):
+    monkeypatch.setattr(ShimHandle, "keep_awake", lambda _: None)  # only the kill continues it
     request = bench.request("kill -STOP $PPID; sleep 60")
     key = request.key
     launching = asyncio.create_task(bench.runner.launch(request))
-    meta = None
-    while not meta or kill.look(meta["pid"]).state != "T":
-        await asyncio.sleep(0.01)
-        meta = read_json(directory(bench, key), "meta")
+    meta = await eventually(lambda: read_json(directory(bench, key), "meta"))
+    await eventually(lambda: kill.look(meta["pid"]).state == "T")
     await bench.runner.kill(key, grace_seconds=5)
     await launching
     assert (await bench.runner.wait(key)).outcome == "killed"
@@ -200,8 +207,7 @@ def test_a_name_full_of_parentheses_and_spaces_does_not_confuse_the_process_tabl
 def test_without_lists_of_children_the_process_table_tells_the_same(monkeypatch):
     child = subprocess.Popen(["/bin/sh", "-c", "sleep 60 & wait"], start_new_session=True)
     try:
-        while len(below(child.pid)) < 1:
-            pass
+        wait_until(lambda: below(child.pid))
         listed = below(os.getpid())
         monkeypatch.setattr(os.path, "exists", lambda _: False)
         assert below(os.getpid()) == listed

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 from left_files import MEGABYTE, keep, leave, run_directory
+from waiting import eventually
 
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import GivenFiles, Run, RunFiles
@@ -51,7 +52,7 @@ async def kept(logs, directory, key=KEY):
 
 
 async def test_any_name_and_any_bytes_come_back(memory_logs, tmp_path):
-    left = {name: os.urandom(10) for name in NAMES} | {"empty": b""}
+    left = {name: random.Random(name).randbytes(10) for name in NAMES} | {"empty": b""}
     files, told, found = await kept(memory_logs, run_directory(tmp_path / "run", left))
     assert found == left
     assert (files.count, files.bytes, files.left_out, told) == (10, 90, 0, "")
@@ -138,7 +139,7 @@ async def test_of_another_users_run_only_that_users_files_are_taken(memory_logs,
 async def test_a_storing_that_was_broken_off_goes_on_with_the_same_bytes(
     memory_logs, tmp_path, monkeypatch
 ):
-    left = {"big": os.urandom(MEGABYTE), "small": b"before"}
+    left = {"big": random.Random(1).randbytes(MEGABYTE), "small": b"before"}
     directory = run_directory(tmp_path / "run", left, bytes_max=2 * MEGABYTE)
     append, appended = memory_logs.append, []
 
@@ -182,11 +183,14 @@ async def test_a_store_that_refuses_them_does_not_hold_up_the_result(
 
 
 @pytest.mark.parametrize(
-    ("end", "outcome"), [("exit 3", "exited"), ("sleep 60", "timed_out")], ids=["fails", "hangs"]
+    ("end", "outcome"), [("exit 3", "exited"), ("sleep 600", "timed_out")], ids=["fails", "hangs"]
 )
 async def test_a_run_keeps_its_files_however_it_ends(bench, end, outcome):
-    script = f'echo 1 > "$CRONCORD_FILES/report"; {end}'
-    key, result = await bench.run(script, files_bytes=MEGABYTE, timeout_seconds=1)
+    report = 'echo 1 > "$CRONCORD_FILES/report"'
+    if outcome == "timed_out":
+        key, result = await bench.run_to_timeout(report, end, files_bytes=MEGABYTE)
+    else:
+        key, result = await bench.run(f"{report}; {end}", files_bytes=MEGABYTE)
     assert result.outcome == outcome
     assert await contents(bench.logs, key, result.files) == {"report": b"1\n"}
 
@@ -205,8 +209,7 @@ async def test_files_of_a_run_that_ended_without_its_daemon_are_kept(bench, tmp_
     key = await bench.launch(script, files_bytes=MEGABYTE)
     await bench.runner.stop()
     flag.touch()
-    while bench.processes_of(key):
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not bench.processes_of(key))
     bench.runner = bench.fresh_runner()
     assert await bench.runner.start() == [key]
     result = await bench.runner.wait(key)

@@ -3,11 +3,14 @@
 import os
 import sys
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
+from waiting import eventually
 
 from croncord.frames import gap_bytes
 from croncord.node import usage
+from croncord.node.kill import look
 from croncord.node.result_queue import result_of
 
 PYTHON = f"#!{sys.executable}\n"
@@ -101,11 +104,28 @@ async def test_a_job_may_want_to_be_ended_when_it_prints_too_much(bench):
     assert bench.processes_of(key) == []
 
 
+def bytes_read_when_idle(pid):
+    """Return how much a process has read so far, or None while it is working."""
+    counters = Path(f"/proc/{pid}/io")
+    before = counters.read_text()
+    is_idle = look(pid).state == "S" and counters.read_text() == before
+    return int(before.split()[1]) if is_idle else None
+
+
 async def test_the_peak_is_that_of_the_whole_tree(bench):
+    gate = bench.gate()
     child = (
-        f"{sys.executable} -c \"import time; x = bytearray(b'x') * 30000000; time.sleep(1)\" &\n"
+        f"{sys.executable} -c \"import os; x = bytearray(b'x') * 30000000; os.write(1, b'+'); "
+        'os.read(0, 1)" <&0 &\n'
     )
-    _, end = await bench.run(child * 3 + "wait")
+    key = await bench.launch(f"{{ {gate}; }} | {{\n{child * 3}wait; }}")
+    await bench.logs.until_output(key, b"+++")
+    # There is no more output, so the next thing that the shim reads is a sample of the tree.
+    shim = bench.runner._attempts[key].supervision.shim.meta["pid"]
+    before = await eventually(lambda: bytes_read_when_idle(shim))
+    await eventually(lambda: (bytes_read_when_idle(shim) or 0) > before, "a memory sample")
+    gate.open()
+    end = await bench.runner.wait(key)
     assert end.max_rss_bytes > 90_000_000
 
 

@@ -1,12 +1,12 @@
 """What a run's control group does: real ones, on a machine that lets us make them."""
 
-import asyncio
 import os
 import signal
 import sys
 from pathlib import Path
 
 import pytest
+from waiting import eventually
 
 from croncord.node.cgroup import Cgroup
 from croncord.node.kill import look
@@ -127,12 +127,10 @@ async def test_a_group_that_a_left_child_lives_in_is_removed_later(grouped_bench
 
     (left,) = grouped_bench.processes_of(key)
     os.kill(left, signal.SIGKILL)
-    while grouped_bench.processes_of(key):
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not grouped_bench.processes_of(key))
     key, _ = await grouped_bench.run("true")
     groups = [Cgroup({"members": group}) for group in groups_left(grouped_bench.groups)]
-    while any(group.pids() for group in groups):  # its shim has told the end, and is leaving
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not any(group.pids() for group in groups), "the shim to exit")
     await grouped_bench.runner.forget(key)
     assert groups_left(grouped_bench.groups) == []
 

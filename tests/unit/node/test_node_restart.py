@@ -6,8 +6,10 @@ import subprocess
 import sys
 import textwrap
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
+import waiting
 
 from croncord.domain.run import run_id
 from croncord.node.kill import find_processes, marks_of, send
@@ -24,9 +26,12 @@ NODE = """
     from croncord.ports import LogKey
     from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
     from croncord.raft.solo import SoloReplica
+    from waiting import HANG_SECONDS, eventually
 
     SCRIPT = '''
-    for i in $(seq 30); do echo "$CRONCORD_RUN_ID line $i"; sleep 0.02; done
+    seq -f "$CRONCORD_RUN_ID line %g" 15
+    until [ -e "$WITNESS.killed" ]; do sleep 0.01; done
+    seq -f "$CRONCORD_RUN_ID line %g" 16 30
     echo "$CRONCORD_RUN_ID" >> "$WITNESS"
     exit $NUMBER
     '''
@@ -51,18 +56,16 @@ NODE = """
                 await replica.propose(wish)
                 given = (Assignment(run_id=run_id, attempt=1, node="n1"),)
                 await replica.propose(AssignRuns(at=clock.now(), term=1, assignments=given))
-            while len(list((data / "runs").glob("*/meta"))) < 5:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: len(list((data / "runs").glob("*/meta"))) == 5)
             print("up", flush=True)
-            await asyncio.sleep(60)
-        while any(replica.state.run(run_id).is_open for run_id in ids):
-            await asyncio.sleep(0.01)
+            await asyncio.Event().wait()
+        await eventually(lambda: not any(replica.state.run(run_id).is_open for run_id in ids))
         found = {}
         for run_id in ids:
             run = replica.state.run(run_id)
             output = b"".join([c.data async for c in logs.read(LogKey(run_id, 1))])
             found[run_id] = [run.state, run.exit_code, output.decode(), run.excerpt]
-        await agent.drain(timeout_seconds=5)
+        await agent.drain(timeout_seconds=HANG_SECONDS)
         agent_life.cancel()
         await asyncio.gather(agent_life, return_exceptions=True)
         journal.close()
@@ -84,6 +87,7 @@ def node(tmp_path):
         return subprocess.Popen(
             [sys.executable, "-W", "error", "-c", textwrap.dedent(NODE), *arguments],
             stdout=subprocess.PIPE,
+            cwd=Path(waiting.__file__).parent,  # so that the node can import it
         )
 
     yield start, run_ids
@@ -99,6 +103,7 @@ def test_a_node_killed_in_the_middle_of_its_runs_tells_the_truth_about_each(node
             assert daemon.stdout.readline() == b"up\n"
         finally:
             daemon.kill()
+    (tmp_path / "witness.killed").touch()
     with start("second") as daemon:
         found = json.loads(daemon.stdout.readline())
         assert daemon.wait() == 0

@@ -2,10 +2,11 @@
 
 import asyncio
 import threading
-import time
 from collections import Counter
+from unittest import mock
 
 import pytest
+from waiting import HANG_SECONDS
 
 from croncord.node import pace
 from croncord.node.pace import Pace
@@ -32,7 +33,7 @@ async def test_who_is_called_off_while_waiting_holds_up_nobody():
     for task in waiting[::3]:
         await asyncio.sleep(0)
         task.cancel()
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(HANG_SECONDS):
         await asyncio.wait(waiting)
         await it.turn()
     assert any(task.cancelled() for task in waiting), "some were still waiting"
@@ -40,15 +41,17 @@ async def test_who_is_called_off_while_waiting_holds_up_nobody():
 
 
 async def most_at_once(it):
-    at_work, seen = set(), []
+    """Return the most calls that were in a thread at once, of ten that arrive together."""
+    to_thread, at_work, seen = asyncio.to_thread, [], []
 
-    def work():
-        at_work.add(threading.get_ident())
-        time.sleep(0.02)
+    async def counted(work):
+        at_work.append(work)
         seen.append(len(at_work))
-        at_work.remove(threading.get_ident())
+        await to_thread(work)
+        at_work.remove(work)
 
-    await asyncio.gather(*(it.to_thread(work) for _ in range(10)))
+    with mock.patch.object(asyncio, "to_thread", counted):
+        await asyncio.gather(*(it.to_thread(lambda: None) for _ in range(10)))
     return max(seen)
 
 
@@ -66,7 +69,7 @@ async def test_threads_that_hang_hold_up_nobody_and_make_way_once(monkeypatch):
     hung = asyncio.gather(*(it.to_thread(goes_on.wait) for _ in range(pace.THREADS + 1)))
     await asyncio.sleep(0)
     try:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(HANG_SECONDS):
             assert await it.to_thread(lambda: "done") == "done"
     finally:
         goes_on.set()

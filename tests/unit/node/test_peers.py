@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import aiohttp
@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from log_material import NOMINAL, a_key, end, numbered, out, store_at, write
 from peer_server import SECRET, PeerServer, free_port
+from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import ManualClock, SystemClock
 from croncord.domain.run import milliseconds
@@ -131,16 +132,26 @@ async def test_reading_from_where_no_frame_begins_is_broken_off(stack, store):
         await streamed(peers, server.url, offset=3)
 
 
-async def test_a_quiet_output_is_followed_through_reconnections(stack, store):
+async def test_a_quiet_output_is_followed_through_reconnections(stack, store, monkeypatch):
     server = await serve(stack, store)
-    peers = await call(stack, idle_seconds=0.2)  # a busy machine answers within that
+    peers = await call(stack, idle_seconds=0.02)
+    request = peers._request
+
+    @asynccontextmanager
+    async def idle_after_the_headers(*arguments, read_seconds, **options):
+        """Apply the short timeout to the body only: a busy machine sends the headers late."""
+        async with request(*arguments, read_seconds=HANG_SECONDS, **options) as response:
+            if response.connection is not None:
+                response.connection.protocol.read_timeout = read_seconds
+                response.connection.protocol.start_timeout()
+            yield response
+
+    monkeypatch.setattr(peers, "_request", idle_after_the_headers)
     at = await store.open(KEY, started_at=NOMINAL)
     reading = asyncio.create_task(streamed(peers, server.url, follow=True))
     for n in range(3):
         asked = len(server.asked)
-        async with asyncio.timeout(20):
-            while len(server.asked) < asked + 2:
-                await asyncio.sleep(0.005)
+        await eventually(lambda asked=asked: len(server.asked) >= asked + 2, "two reconnections")
         at = await store.append(KEY, at, out(f"{n}\n"))
     await store.append(KEY, at, end())
     await store.close(KEY)
@@ -214,9 +225,11 @@ async def test_without_the_right_secret_and_clock_nothing_is_told(stack, store):
 async def test_the_time_is_told_also_to_a_node_whose_clock_is_wrong(stack, store):
     server = await serve(stack, store)
     wrong = ManualClock(datetime(2020, 1, 1, tzinfo=UTC))
+    before = SystemClock().now()
     reading = await (await call(stack, clock=wrong)).clock(server.url)
-    assert abs(reading.now - datetime.now(UTC)) < timedelta(minutes=1)
-    assert abs(reading.machine - reading.now) < timedelta(seconds=1)
+    after, rounding = SystemClock().now(), timedelta(milliseconds=10)
+    assert before - rounding <= reading.now <= after + rounding
+    assert before <= reading.machine <= after
     with pytest.raises(Unreachable, match="not signed"):
         await (await call(stack, b"another secret")).clock(server.url)
 
@@ -305,6 +318,4 @@ async def test_a_reader_that_left_a_quiet_output_is_not_waited_for(stack, store,
     assert await anext(stream) == out("one\n")
     assert server.busy == 1
     await stream.aclose()
-    async with asyncio.timeout(20):
-        while server.busy:
-            await asyncio.sleep(0.005)
+    await eventually(lambda: not server.busy)

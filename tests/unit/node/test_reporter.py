@@ -4,6 +4,7 @@ import asyncio
 
 import msgspec
 from builders import NOON, node, vitals
+from waiting import HANG_SECONDS
 
 from croncord.clock import SystemClock
 from croncord.node.node_reports import NodeReports
@@ -71,7 +72,7 @@ async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(mo
     assert await mailbox.asked.get() == "http://n1"
     follower.follow("n2")
     follower.follow("n2")
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(HANG_SECONDS):
         assert await mailbox.asked.get() == "http://n2"
     assert mailbox.asked.empty()
     reporting.cancel()

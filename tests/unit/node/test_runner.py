@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 
 import pytest
+from waiting import eventually
 
 from croncord.domain.run import Messages
 from croncord.errors import Conflict, NotFound, StoreError
@@ -49,23 +50,27 @@ async def test_output_is_handed_over_again_when_another_node_takes_it(bench, mon
         raise OutputBehind
 
     monkeypatch.setattr(bench.logs, call, moved)
-    key, end = await bench.run("echo one; echo ::output n=1; sleep 0.2; echo two")
+    gate = bench.gate()
+    key = await bench.launch(f"echo one; echo ::output n=1; {gate}; echo two")
+    await bench.logs.until_output(key, b"n=1")
+    gate.open()
+    end = await bench.runner.wait(key)
     assert bench.logs.output(key) == b"one\n::output n=1\ntwo\n"
     assert (end.excerpt, end.messages.outputs) == ("one\n::output n=1\ntwo", {"n": "1"})
 
 
 @pytest.mark.parametrize("changes", [{}, {"open_files": 64}], ids=["spawned", "forked"])
 async def test_all_is_made_ready_ahead_and_the_script_starts_at_its_instant(bench, changes):
-    instant, due = time.monotonic() + 0.3, time.time() + 0.3
+    due, instant = time.time() + 0.3, time.monotonic() + 0.3
     key, end = await bench.run('echo "$EPOCHREALTIME"', not_before=instant, **changes)
     assert float(bench.logs.output(key)) >= due - 0.01
     assert end.started_at.timestamp() >= due - 0.01
 
 
 async def test_a_script_that_is_ended_before_its_instant_never_starts(bench, tmp_path):
-    request = bench.request(f"touch {tmp_path}/witness", not_before=time.monotonic() + 1.4)
+    request = bench.request(f"touch {tmp_path}/witness", not_before=time.monotonic() + 600)
     launching = asyncio.create_task(bench.runner.launch(request))
-    await asyncio.sleep(0.2)
+    await eventually(lambda: any(bench.runs.glob("run*/control")), "the shim to listen")
     await bench.runner.kill(request.key, grace_seconds=5)
     await launching
     end = await bench.runner.wait(request.key)
@@ -296,7 +301,11 @@ async def test_a_child_that_keeps_the_pipe_does_not_hold_the_run_and_is_left_alo
 
 
 async def test_a_script_that_removes_its_own_directory_still_ends_with_its_result(bench):
-    key, end = await bench.run('rm -rf "$(dirname "$0")"; echo gone; sleep 0.2; exit 6')
+    gate = bench.gate()
+    key = await bench.launch(f'rm -rf "$(dirname "$0")"; echo gone; {gate}; exit 6')
+    await bench.logs.until_output(key, b"gone")
+    gate.open()
+    end = await bench.runner.wait(key)
     assert (end.outcome, end.exit_code) == ("exited", 6)
     assert bench.logs.output(key) == b"gone\n"
     assert list(bench.runs.iterdir()) == []
@@ -339,9 +348,11 @@ async def test_a_store_that_goes_on_refusing_does_not_hold_the_result_for_ever(b
 
 
 async def test_the_same_attempt_is_started_once(bench, tmp_path):
-    request = bench.request(f"echo x >> {tmp_path}/witness; sleep 0.2")
+    gate = bench.gate()
+    request = bench.request(f"echo x >> {tmp_path}/witness; {gate}")
     await asyncio.gather(*(bench.runner.launch(request) for _ in range(5)))
     await bench.runner.launch(request)
+    gate.open()
     await bench.runner.wait(request.key)
     assert (tmp_path / "witness").read_text() == "x\n"
 
@@ -377,13 +388,15 @@ async def test_many_runs_at_once_leave_no_descriptor_open(bench):
 
 
 async def test_a_zygote_that_dies_is_replaced_and_hurts_no_run(bench):
-    running = await bench.launch("echo up; sleep 0.5; echo done")
+    gate = bench.gate()
+    running = await bench.launch(f"echo up; {gate}; echo done")
     await bench.logs.until_output(running, b"up")
     old = bench.runner.zygote_pid
     os.kill(old, signal.SIGKILL)
     _, end = await bench.run("exit 5")
     assert end.exit_code == 5
     assert bench.runner.zygote_pid != old
+    gate.open()
     assert (await bench.runner.wait(running)).exit_code == 0
     assert bench.logs.output(running) == b"up\ndone\n"
 
@@ -395,8 +408,7 @@ async def test_what_a_zygote_had_no_room_for_starts_once(bench, tmp_path, then):
     large = {"LARGE": "x" * 50_000}
     launches = [bench.launch(f"echo {n} >> {witness}", environment=large) for n in range(20)]
     launching = asyncio.gather(*launches)
-    while len(list(bench.runs.glob("run*/spool"))) < len(launches):
-        await asyncio.sleep(0.01)
+    await eventually(lambda: len(list(bench.runs.glob("run*/spool"))) == len(launches))
     os.kill(zygote, then)
     assert {(await bench.runner.wait(key)).exit_code for key in await launching} == {0}
     assert sorted(map(int, witness.read_text().split())) == list(range(20))
@@ -413,9 +425,13 @@ async def test_a_long_path_to_the_runs_is_no_trouble(tmp_path, bench):
 
 
 async def test_what_a_script_tells_about_itself_comes_back_with_its_result(bench):
-    script = "echo ::progress 10; echo ::notice half >&2; printf '::pro'; sleep 0.1; "
+    gate = bench.gate()
+    script = f"echo ::progress 10; echo ::notice half >&2; printf '::pro'; {gate}; "
     script += "echo gress 50; echo ::output file=x; echo ::unknown y; echo ::metric rows=7"
-    key, end = await bench.run(script)
+    key = await bench.launch(script)
+    await bench.logs.until_output(key, b"10\n::pro")
+    gate.open()
+    end = await bench.runner.wait(key)
     assert end.messages == Messages(
         progress=50, metrics={"rows": 7}, notices=("half",), outputs={"file": "x"}
     )
@@ -436,9 +452,11 @@ async def test_progress_is_known_while_the_script_runs_and_not_afterwards(bench,
 
 
 async def test_what_a_script_told_before_the_daemon_restarted_is_not_forgotten(bench):
-    key = await bench.launch("echo ::notice before; echo ready; sleep 0.6; echo ::notice after")
+    gate = bench.gate()
+    key = await bench.launch(f"echo ::notice before; echo ready; {gate}; echo ::notice after")
     await bench.logs.until_output(key, b"ready")
     await bench.runner.stop()
+    gate.open()
     for _ in range(2):
         bench.runner = bench.fresh_runner()
         await bench.runner.start()

@@ -3,11 +3,17 @@
 import shutil
 
 import pytest
+from waiting import HANG_SECONDS
 
 from croncord.node.script_check import SyntaxChecker
 
 if shutil.which("bash", path="/bin:/usr/bin") is None:  # pragma: no cover
     pytest.skip("no bash here", allow_module_level=True)
+
+
+@pytest.fixture(autouse=True)
+def no_check_times_out(monkeypatch):
+    monkeypatch.setattr("croncord.node.script_check.CHECK_SECONDS", HANG_SECONDS)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import threading
 
 import psutil
 import pytest
-from peer_server import until
+from waiting import HANG_SECONDS, eventually
 
 from croncord.node import launcher, order
 
@@ -23,7 +23,7 @@ async def main(directory, witness):
     plan = ("/", "/dev/null", "0 -1 1000 18 3 -1 -1", "/bin/sh", "-c", f": > {witness}", "")
     with it.ask_ahead(directory, "", plan):
         print(it.pid, flush=True)
-        time.sleep(60)
+        time.sleep(600)
 
 asyncio.run(main(*sys.argv[1:]))
 """
@@ -45,7 +45,7 @@ def waits_for_a_lock(pid):
 
 async def waiting_shim(zygote_pid):
     children = psutil.Process(zygote_pid).children
-    await until(lambda: any(waits_for_a_lock(it.pid) for it in children()))
+    await eventually(lambda: any(waits_for_a_lock(it.pid) for it in children()))
     (shim,) = children()
     return shim
 
@@ -54,7 +54,9 @@ async def waiting_shim(zygote_pid):
 def slow_disk(monkeypatch):
     """Nothing is written before this is set."""
     write, goes_on = order._write, threading.Event()
-    monkeypatch.setattr(order, "_write", lambda *given: goes_on.wait(30) and write(*given))
+    monkeypatch.setattr(
+        order, "_write", lambda *given: goes_on.wait(HANG_SECONDS) and write(*given)
+    )
     yield goes_on
     goes_on.set()
 
@@ -85,7 +87,7 @@ async def test_a_full_disk_is_named_and_the_shim_starts_nothing(bench, monkeypat
     _, end = await bench.run(f"touch {tmp_path}/witness")
     assert end.outcome == "start_failed"
     assert "No space left on device" in end.detail
-    await until(lambda: not psutil.Process(bench.runner.zygote_pid).children())
+    await eventually(lambda: not psutil.Process(bench.runner.zygote_pid).children())
     assert not (tmp_path / "witness").exists()
 
 
@@ -110,5 +112,5 @@ async def test_no_shim_waits_for_a_daemon_that_was_killed(watcher, tmp_path, is_
     finally:
         daemon.kill()
         await daemon.wait()
-    await until(lambda: has_ended(shim))
+    await eventually(lambda: has_ended(shim))
     assert witness.exists() == is_written

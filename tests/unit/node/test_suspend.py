@@ -10,23 +10,26 @@ from croncord.node.order import draw_up, write
 
 HOUR_MS = 3_600_000
 SHIM = """
-import sys
-from croncord.node import capture, launch, shim, spawn
-begun, awake = spawn.boottime(), spawn.boottime
+import os, sys
+from croncord.node import capture, launch, rundir, shim, spawn
+awake = spawn.boottime
 
 def boottime():
-    slept = 3600 if awake() - begun > 0.3 else 0
+    slept = 3600 if os.path.exists(os.path.join(sys.argv[1], rundir.MAIN)) else 0
     return awake() + slept
 
 for module in (capture, launch, shim, spawn):
     module.boottime = boottime
 shim.become_shim(sys.argv[1], lambda _error, _meta: None, is_inside=False)
 """
+"""The machine sleeps for an hour when the shim has recorded the start of the script."""
+UNTIL_RESUMED = f'until [ -e "$(dirname "$0")/{rundir.MAIN}" ]; do sleep 0.01; done'
 
 
 @pytest.mark.parametrize(
     ("script", "timeout_seconds", "outcome"),
-    [("sleep 1", None, "exited"), ("sleep 60", 1800, "timed_out")],
+    [(UNTIL_RESUMED, None, "exited"), ("sleep 600", 1800, "timed_out")],
+    ids=["exits", "times out"],
 )
 def test_time_that_the_machine_slept_counts_for_durations_and_time_limits(
     bench_request, tmp_path, script, timeout_seconds, outcome

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from peer_server import SECRET, PeerServer
+from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.lifecycle import Reason, RunState
@@ -162,14 +163,12 @@ class Site:
         await self.propose(AssignRuns, term=1, assignments=(given,))
         return id_
 
-    async def until(self, check, seconds=5):
-        async with asyncio.timeout(seconds):
-            while not (found := check()):
-                await asyncio.sleep(0.005)
-        return found
+    def exit_script(self, id_):
+        """Let a running script exit now."""
+        self.machine._finish(self.machine.parts[LogKey(id_, 1)], "exited")
 
     async def in_state(self, id_, state):
-        await self.until(lambda: self.replica.state.run(id_).state is state)
+        await eventually(lambda: self.replica.state.run(id_).state is state)
         return self.replica.state.run(id_)
 
 
@@ -192,12 +191,12 @@ async def test_a_run_is_claimed_started_and_reported_and_its_output_is_at_the_me
     assert (run.exit_code, run.node, run.log.complete) == (3, ME, True)
     assert await text_of(site.logs, id_) == b"one\n"
     assert site.machine.starts == [LogKey(id_, 1)]
-    await site.until(lambda: not site.machine.parts)
+    await eventually(lambda: not site.machine.parts)
 
 
 async def test_a_worker_knows_of_its_own_runs_only(site):
     site.begin()
-    mine = await site.run(Play(seconds=60))
+    mine = await site.run(Play(seconds=600))
     await site.in_state(mine, RunState.RUNNING)
     await site.propose(TriggerRun, job_id="j", run_id=run_id("j", site.clock.now(), "other"))
     await site.attachment.barrier()
@@ -207,9 +206,9 @@ async def test_a_worker_knows_of_its_own_runs_only(site):
 
 async def test_a_kill_reaches_the_worker_and_is_confirmed(site):
     site.begin()
-    id_ = await site.run(Play(seconds=60))
+    id_ = await site.run(Play(seconds=600))
     await site.in_state(id_, RunState.RUNNING)
-    await site.until(site.machine.running)
+    await eventually(site.machine.running)
     await site.propose(RequestKill, by="user:ada", run_id=id_, grace_seconds=1)
     run = await site.in_state(id_, RunState.KILLED)
     assert run.kill.signalled_at
@@ -218,11 +217,12 @@ async def test_a_kill_reaches_the_worker_and_is_confirmed(site):
 
 async def test_a_script_goes_on_without_the_connection_and_is_reported_when_it_is_back(site):
     site.begin()
-    id_ = await site.run(Play(seconds=0.3, output=b"done\n"))
+    id_ = await site.run(Play(seconds=600, output=b"done\n"))
     await site.in_state(id_, RunState.RUNNING)
+    await eventually(site.machine.running)
     port = site.server.port
     await site.server.stop()
-    await site.until(site.machine.parts[LogKey(id_, 1)].over.is_set)
+    site.exit_script(id_)
     site.server = await site.serve(port)
     run = await site.in_state(id_, RunState.SUCCEEDED)
     assert await text_of(site.logs, id_) == b"done\n"
@@ -232,18 +232,20 @@ async def test_a_script_goes_on_without_the_connection_and_is_reported_when_it_i
 
 async def test_a_new_life_of_the_worker_goes_on_with_what_runs(site):
     site.begin()
-    id_ = await site.run(Play(seconds=0.5))
-    await site.until(site.machine.running)
+    id_ = await site.run(Play(seconds=600))
+    await eventually(site.machine.running)
     await site.end()
     site.begin()
+    await eventually(lambda: id_ in site.attachment.state.open_runs)
+    site.exit_script(id_)
     await site.in_state(id_, RunState.SUCCEEDED)
     assert len(site.machine.starts) == 1
 
 
 async def test_what_was_taken_for_lost_runs_again_when_the_worker_is_back(site):
     site.begin()
-    id_ = await site.run(Play(seconds=1))
-    await site.until(site.machine.running)
+    id_ = await site.run(Play(seconds=600))
+    await eventually(site.machine.running)
     await site.end()
     lost = Conclusion(run_id=id_, attempt=1, state=RunState.LOST, reason=Reason.NODE_DOWN)
     await site.propose(ConcludeRuns, term=1, conclusions=(lost,))
@@ -251,6 +253,7 @@ async def test_what_was_taken_for_lost_runs_again_when_the_worker_is_back(site):
     run = await site.in_state(id_, RunState.RUNNING)
     assert run.reconnected.had_ended
     assert site.machine.running()
+    site.exit_script(id_)
     await site.in_state(id_, RunState.SUCCEEDED)
 
 
@@ -276,30 +279,30 @@ async def test_a_run_waits_for_another_that_came_back_elsewhere(site):
 
 async def test_a_worker_tells_how_it_is_and_learns_the_leaders_time(site):
     site.begin()
-    told = await site.until(lambda: site.desk.added_to(vitals)(0, 0).workers)
+    told = await eventually(lambda: site.desk.added_to(vitals)(0, 0).workers)
     assert [(each.name, each.member) for each in told] == [(ME, "n1")]
-    await site.until(site.attachment.ahead_of_leader_ms)
-    assert abs(site.attachment.ahead_of_leader_ms() - 3000) < 200
+    # A slow round trip gives a rough estimate, which the next quick one replaces.
+    await eventually(lambda: abs(site.attachment.ahead_of_leader_ms() - 3000) < 200)
 
 
 async def test_a_worker_that_was_removed_is_told_so(site):
     site.begin()
-    await site.until(lambda: site.attachment.state.nodes)
+    await eventually(lambda: site.attachment.state.nodes)
     await site.propose(RemoveNode, name=ME, force=True)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(HANG_SECONDS):
         await site.dismissed.wait()
 
 
 async def test_another_machine_under_the_name_of_a_worker_gets_no_orders(site):
     site.begin(disk="another")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(HANG_SECONDS):
         await site.dismissed.wait()
     assert not site.attachment.state.nodes
 
 
 async def test_a_worker_may_not_speak_for_others(site):
     site.begin()
-    await site.until(lambda: site.attachment.state.nodes)
+    await eventually(lambda: site.attachment.state.nodes)
     now = site.clock.now()
     command = RemoveNode(at=now, name="n1", force=True)
     with pytest.raises(Exception, match="w1 may not propose RemoveNode"):
@@ -310,9 +313,9 @@ async def test_a_worker_leaves_a_member_that_has_no_leader_for_another_one(site,
     monkeypatch.setattr(attachment, "REPORT_SECONDS", 0.3)
     other = await site.serve()
     site.begin(other.url)
-    left = (await site.until(lambda: site.attachment.link)).url
+    left = (await eventually(lambda: site.attachment.link)).url
     monkeypatch.setattr(site.replica, "_running", False)
-    await site.until(lambda: site.attachment.link and site.attachment.link.url != left)
+    await eventually(lambda: site.attachment.link and site.attachment.link.url != left)
     await other.stop()
 
 
@@ -356,7 +359,7 @@ async def test_outputs_that_end_together_leave_the_members_that_refused_them(sit
     )
     refusing = [await site.serve(desk=full) for _ in range(2)]
     site.begin()
-    await site.until(lambda: site.attachment.state.nodes)
+    await eventually(lambda: site.attachment.state.nodes)
     site.attachment.members = {server.url: server.url for server in (*refusing, site.server)}
     outputs = OutputsAtMembers(site.attachment)
     keys = [LogKey(run_id("j", site.clock.now(), str(n)), 1) for n in range(2)]
@@ -364,6 +367,6 @@ async def test_outputs_that_end_together_leave_the_members_that_refused_them(sit
         await outputs.open(key, started_at=site.clock.now())
     await asyncio.gather(*map(outputs.close, keys))
     assert [site.logs.status(key).complete for key in keys] == [True, True]
-    await site.until(lambda: not any(server.busy for server in refusing))
+    await eventually(lambda: not any(server.busy for server in refusing))
     for server in refusing:
         await server.stop()
