@@ -30,8 +30,8 @@ from typing import Final, NamedTuple
 
 from croncord.node.cgroup import Cgroup
 
-_HAS_PIDFD: Final = hasattr(os, "pidfd_open")
-"""A Python that was built for older systems lacks it: a pid could get another process just before its signal."""
+_HAS_PIDFD: Final = hasattr(os, "pidfd_open") and hasattr(signal, "pidfd_send_signal")
+"""Whether Python was built with these calls. The kernel may still refuse them, see `send`."""
 
 KILL_SECONDS: Final = 5.0
 """How long KILL is repeated before what is left is reported as surviving."""
@@ -240,33 +240,55 @@ def _line_of(pid: int) -> set[int]:
 
 
 def send(process: Process, signum: int) -> None:
-    """Send a signal to exactly this process; nothing happens when it is gone."""
-    # Gone meanwhile, not ours to end, or no descriptor is free: what stays is reported as a survivor.
+    """Send a signal to a process that was just seen; nothing happens when it is gone.
+
+    A pidfd rules out that the pid belongs to another process by now. Where that fails (ENOSYS before
+    Linux 5.3, EPERM from a container's filter, EMFILE), `kill` follows the check of the start tick.
+    """
+    # Gone meanwhile, or not ours to end: what stays is reported as a survivor.
     with contextlib.suppress(OSError):
-        handle = os.pidfd_open(process.pid) if _HAS_PIDFD else None
+        if not _send_by_pidfd(process, signum) and not _is_replaced(process):
+            os.kill(process.pid, signum)
+
+
+def _send_by_pidfd(process: Process, signum: int) -> bool:
+    """Return whether the signal was sent or the process is gone; False when pidfds do not work."""
+    if not _HAS_PIDFD:
+        return False
+    try:
+        handle = os.pidfd_open(process.pid)
         try:
-            now = look(process.pid)
-            if (now.started if now else 0) != process.started:  # a hidden one has no start tick
-                return
-            if handle is None:
-                os.kill(process.pid, signum)
-            else:
+            if _start_tick(process.pid) == process.started:
                 signal.pidfd_send_signal(handle, signum)
         finally:
-            if handle is not None:
-                os.close(handle)
+            os.close(handle)
+    except OSError as error:
+        return isinstance(error, ProcessLookupError)
+    return True
 
 
-def _stop_group(process: Process) -> None:
-    """Stop all of the process's group at once.
+def _is_replaced(process: Process) -> bool:
+    try:
+        return _start_tick(process.pid) != process.started
+    except OSError:  # no descriptor is free; without its signal it might stay stopped for ever
+        return False
+
+
+def _start_tick(pid: int) -> int:
+    process = look(pid)
+    return process.started if process else 0  # a hidden one has none
+
+
+def _signal_group(group: int, signum: int) -> None:
+    """Signal all of a process group at once.
 
     A fork that is under way when a signal goes to its group starts over and meets the signal
     (kernel/fork.c, copy_process), so a group that forks all the time cannot slip away. A group
     never spans sessions, and every session of a run was made by the run; the caller's is spared.
     """
-    if process.group > 1 and process.group != os.getpgrp():
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.group, signal.SIGSTOP)
+    if group > 1 and group != os.getpgrp():
+        with contextlib.suppress(OSError):  # gone, or not ours to signal
+            os.killpg(group, signum)
 
 
 class Ending:
@@ -342,6 +364,10 @@ class Ending:
                     send(process, signal.SIGTERM)
                     send(process, signal.SIGCONT)
         self.asked = len(asked)
+        has_grace = time.monotonic() < self._kill_at
+        if self.unseen and not asked and has_grace:  # no search works: its process group is known
+            _signal_group(self._first(), signal.SIGTERM)
+            _signal_group(self._first(), signal.SIGCONT)
 
     def _force(self) -> None:
         if self._group is not None:
@@ -356,10 +382,13 @@ class Ending:
             known = len(stopped)
             for process in self._search():
                 if (process.pid, process.started) not in stopped:
-                    _stop_group(process)
+                    _signal_group(process.group, signal.SIGSTOP)
                     send(process, signal.SIGSTOP)
                     stopped[process.pid, process.started] = process
             if len(stopped) == known:
                 break
         for process in stopped.values():
             send(process, signal.SIGKILL)
+        # A member of a stopped group that no search found got no KILL, and must not stay stopped.
+        for group in {process.group for process in stopped.values()}:
+            _signal_group(group, signal.SIGCONT)

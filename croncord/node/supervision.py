@@ -56,6 +56,7 @@ STORE_SECONDS: Final = 30.0
 
 _POLL_SECONDS = 0.05
 _RETRY_SECONDS = 1.0
+_NAMED_SURVIVORS = 10
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _NO_MESSAGES = Messages()
@@ -217,6 +218,7 @@ def process_end(
     """Read a result as a shim writes it."""
     started_ms, signalled_ms = result["started_ms"], result["signalled_ms"]
     unseen = result.get("unseen", "")  # a shim of an earlier release does not say
+    notes = (_survivors_note(result), result["detail"], unseen, note)
     return ProcessEnd(
         key=key,
         outcome=result["outcome"],
@@ -229,8 +231,17 @@ def process_end(
         signalled_at=None if signalled_ms is None else _instant(signalled_ms),
         survivors=tuple(result["survivors"]),
         messages=messages,
-        detail="; ".join(part for part in (result["detail"], unseen, note) if part),
+        detail="; ".join(part for part in notes if part),
     )
+
+
+def _survivors_note(result: dict[str, Any]) -> str:
+    """Name the survivors of a timeout or a limit. Those of a kill are in the run's `kill` field."""
+    pids = result["survivors"]
+    if not pids or result["outcome"] == "killed":
+        return ""
+    named = ", ".join(map(str, pids[:_NAMED_SURVIVORS]))
+    return f"still alive after KILL: pid {named}{' and more' if pids[_NAMED_SURVIVORS:] else ''}"
 
 
 def _instant(since_1970_ms: int) -> datetime:
