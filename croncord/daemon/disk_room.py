@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ from typing import Final
 from croncord.daemon.service_manager import ServiceManager
 from croncord.errors import StoreError
 from croncord.lmdb_env import is_full, next_step
+from croncord.node.temp_dirs import usable_temp_dirs
 from croncord.reasons import os_error_text
 from croncord.reserve import NODE_BYTES, Reserve, free_bytes
 
@@ -68,10 +70,22 @@ class DiskRoom:
         )
 
     async def keep(self) -> None:
-        """Keep some room as soon as there is enough, for ever; cancel to stop."""
+        """Keep some room as soon as there is enough, and a place for temporary files; cancel to stop."""
         while True:
+            await asyncio.to_thread(self._place_temporary_files)
             await asyncio.to_thread(self._reserve.take)
             await asyncio.sleep(LOOK_SECONDS)
+
+    def _place_temporary_files(self) -> None:
+        """Point `tempfile`, which uploads and command channels use, at a directory that has room.
+
+        The data directory comes last: an alert must still go out when its disk is full.
+        """
+        fallback = str(self._data_dir)
+        place = str(next(usable_temp_dirs(), fallback))
+        if place == fallback != tempfile.tempdir:
+            log.warning("no temporary directory is writable and has room; using %s", place)
+        tempfile.tempdir = place
 
 
 @contextlib.contextmanager

@@ -16,7 +16,7 @@ from croncord.cli.output import say, say_json
 from croncord.cli.parser import Nouns
 from croncord.config import Settings, load_settings
 from croncord.daemon import service_unit
-from croncord.daemon.daemon_log import is_journal
+from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, place_of, start_anew
 from croncord.daemon.first_process import start_as_child
 from croncord.daemon.service_manager import ServiceManager
@@ -209,12 +209,13 @@ def _serve(args: argparse.Namespace) -> int:
 
 def _run_node(args: argparse.Namespace) -> int:
     faulthandler.enable()  # a watchdog ends a stuck process by SIGABRT: where was it stuck?
-    raise_open_files()
     try:
         settings = read_settings(args)
     except ConfigError as error:
         _tell(error)
         return service_unit.WRONG_SETTINGS
+    configure_log(settings.log_level, settings.log_format)
+    raise_open_files()
     at_once = partial(print, flush=True)  # also where standard output is a file or a journal
     standing = DataDir(settings.data_dir)
     environment, was_worker = dict(os.environ), standing.is_workers

@@ -135,6 +135,13 @@ def find_home(
 
     Blocks. A machine that allows none gets a home that is not used and says why.
     """
+    try:
+        return _find_home(label, proc, systemd)
+    except OSError as error:
+        return CgroupRoot({}, f"control groups cannot be read: {error}")
+
+
+def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
     found = _hierarchies(proc)
     name = f"croncord-{label}"
     places: dict[str, Path] = {}
@@ -229,19 +236,23 @@ def _is_marked(directory: Path) -> bool:
     return False
 
 
+def _lines(file: Path) -> list[str]:
+    """Return the lines of a file that holds paths, which may have any bytes."""
+    return [line for line in os.fsdecode(file.read_bytes()).split("\n") if line]
+
+
 def _hierarchies(proc: Path) -> list[Hierarchy]:
     """Read where control groups are mounted and where this process is in each."""
     try:
-        mounts = (proc / "mountinfo").read_text().splitlines()
-        lines = (proc / "cgroup").read_text().splitlines()
+        mounts, lines = _lines(proc / "mountinfo"), _lines(proc / "cgroup")
     except OSError:  # a machine without
         return []
     owns = [line.split(":", 2)[1:] for line in lines]
     found = []
     for mount in mounts:
         left, _, right = mount.partition(" - ")
-        root, point = left.split()[3:5]
-        kind, _, options = right.split()[:3]
+        root, point = left.split(" ")[3:5]
+        kind, _, options = right.split(" ")[:3]  # the source may be empty
         for names, inner in owns:
             controllers = frozenset(names.split(",")) if names else frozenset()
             if kind != ("cgroup" if names else "cgroup2") or not controllers <= {

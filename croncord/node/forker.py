@@ -24,6 +24,7 @@ Meta = dict[str, Any]
 _TRIES: Final = 3
 """How often in a row a zygote may die without having forked anything."""
 _PAUSE_SECONDS: Final = 1.0
+_KEEPS_DYING: Final = "the process that starts scripts keeps dying"
 
 
 class Declined(Exception):
@@ -40,11 +41,16 @@ class _Wish:
 class Forker:
     """The daemon's side of a zygote."""
 
-    def __init__(self, command: Sequence[str], files: Sequence[int] = ()) -> None:
+    def __init__(
+        self, command: Sequence[str], files: Sequence[int] = (), *, is_optional: bool = False
+    ) -> None:
         """`command` starts the zygote, once the number of its socket is its last argument.
 
-        It gets the open files of these numbers.
+        It gets the open files of these numbers. An optional zygote that keeps dying is not started
+        again, and its requests are declined.
         """
+        self._is_optional = is_optional
+        self.has_given_up = False
         self._command = command
         self._files = files
         self._process: subprocess.Popen[bytes] | None = None
@@ -63,7 +69,7 @@ class Forker:
         return self._process.pid if self._process else 0
 
     async def start(self) -> None:
-        """Start the zygote."""
+        """Start the zygote. Raises OSError."""
         self._spawn()
         self._reader = asyncio.create_task(self._read())
 
@@ -92,6 +98,8 @@ class Forker:
         """
         wish = self._waiting[number]
         try:
+            if self.has_given_up and not wish.ready.done():
+                raise Declined(_KEEPS_DYING)
             if wish.sent_to is None:
                 await self._send(wish)
             return await wish.ready
@@ -109,7 +117,8 @@ class Forker:
     def _spawn(self) -> None:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
-        with theirs:
+        with theirs, contextlib.ExitStack() as on_failure:
+            on_failure.enter_context(ours)
             self._process = subprocess.Popen(  # noqa: S603  our own program, our own arguments
                 [*self._command, str(theirs.fileno())],
                 pass_fds=(theirs.fileno(), *self._files),
@@ -119,6 +128,7 @@ class Forker:
                 env={},
                 start_new_session=True,
             )
+            on_failure.pop_all()
         restore_open_files(self._process.pid)
         self._socket = ours
 
@@ -146,7 +156,7 @@ class Forker:
 
     async def _read(self) -> None:
         loop = asyncio.get_running_loop()
-        while True:
+        while not self.has_given_up:
             data = b""
             if self._socket is not None:
                 with contextlib.suppress(ConnectionError):
@@ -175,13 +185,22 @@ class Forker:
         """
         await self._reap()
         self._deaths += 1
+        if self._deaths >= _TRIES and self._is_optional:
+            self.has_given_up = True
+            for wish in self._unanswered():
+                wish.ready.set_exception(Declined(_KEEPS_DYING))
+            log.warning("%s keeps dying; the Python shim starts all scripts", self._command[0])
+            return
         log.warning("the runner process ended; starting another")
         if self._deaths >= _TRIES:
             for wish in self._unanswered():
-                refused = StartRefused("the process that starts scripts keeps dying")
-                wish.ready.set_exception(refused)
+                wish.ready.set_exception(StartRefused(_KEEPS_DYING))
             await asyncio.sleep(_PAUSE_SECONDS)
-        self._spawn()
+        try:
+            self._spawn()
+        except OSError as error:  # counts as a death: the reader finds no socket and comes back
+            log.warning("the runner process cannot be started: %s", error)
+            return
         for wish in self._unanswered():
             if not wish.ready.done():  # called off while those before it were sent
                 await self._send(wish)

@@ -20,6 +20,7 @@ from croncord.node.spawn import (
     Started,
     Stumble,
     boottime,
+    close_from,
     enter,
     is_plain,
     spawn,
@@ -43,6 +44,10 @@ _WORDS_BYTES = 65_536
 
 class LaunchError(Exception):
     """The script could not be started; the message says why."""
+
+
+class JoinError(LaunchError):
+    """The script was not started because the kernel refused it entry to its control group."""
 
 
 class Launched(NamedTuple):
@@ -73,7 +78,8 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
     except Stumble as stumble:
         os.close(out_read)
         os.close(err_read)
-        raise LaunchError(_sentence(order, stumble)) from stumble
+        kind = JoinError if stumble.stage == "group" else LaunchError
+        raise kind(_sentence(order, stumble)) from stumble
     finally:
         os.close(out_write)
         os.close(err_write)
@@ -155,7 +161,7 @@ def _place_descriptors(out: int, err: int, word: int) -> None:
     for wanted, end in enumerate((nothing, out, err)):
         os.dup2(end, wanted)
     os.dup2(word, _FIRST_FREE_DESCRIPTOR, inheritable=False)
-    os.closerange(_FIRST_FREE_DESCRIPTOR + 1, os.sysconf("SC_OPEN_MAX"))
+    close_from(_FIRST_FREE_DESCRIPTOR + 1)
 
 
 def _sentence(order: dict[str, Any], stumble: Stumble) -> str:

@@ -1,7 +1,7 @@
 """Has a shim started for a run: the compiled one for most scripts, `croncord.node.shim` for all others.
 
 The compiled one starts what needs no preparation but another user, directory and umask. Where it was not
-built, or does not run on this machine, every script gets the other.
+built, or fails on this machine in any way, the node logs why and scripts get the other.
 """
 
 import asyncio
@@ -9,7 +9,9 @@ import contextlib
 import fcntl
 import importlib.util
 import itertools
+import logging
 import marshal
+import os
 import platform
 import subprocess
 import sys
@@ -22,6 +24,8 @@ from typing import IO, Any, Final
 
 from croncord.node.forker import Declined, Forker, Meta
 from croncord.node.spawn import is_plain
+
+log = logging.getLogger(__name__)
 
 PROGRAM: Final = Path(__file__).with_name("compiled") / f"zygote-{platform.machine()}"
 """Made by setup.py."""
@@ -43,7 +47,10 @@ _SHIM: Final = (
 class Launcher:
     """Keeps the processes that fork shims."""
 
-    def __init__(self, python: str = sys.executable) -> None:
+    def __init__(self, python: str = sys.executable, directory: Path | None = None) -> None:
+        """`directory` takes the nameless file with the shim's code; None: the temporary directory."""
+        self._directory = directory
+        self._logged: set[str] = set()
         self._forker = Forker([python, "-I", "-S", "-X", "utf8", str(_ZYGOTE)])
         self._compiled: Forker | None = None
         self._code: IO[bytes] | None = None
@@ -52,18 +59,36 @@ class Launcher:
     @property
     def pid(self) -> int:
         """Pid of the process that most shims are forked from; 0 when there is none."""
-        return (self._compiled or self._forker).pid
+        return (self._compiled.pid if self._compiled else 0) or self._forker.pid
 
     async def start(self) -> None:
-        """Start them."""
+        """Start them, and log which shim is in use."""
         await self._forker.start()
-        if await asyncio.to_thread(_runs_here):
-            self._code = await asyncio.to_thread(_shim_code)
-            code = self._code.fileno()
-            # Not that of a virtual environment, which an upgrade may remove.
-            python = getattr(sys, "_base_executable", sys.executable)
-            self._compiled = Forker([str(PROGRAM), str(code), python], [code])
-            await self._compiled.start()
+        if not PROGRAM.exists():
+            log.info("using the Python shim: the compiled shim was not built for this machine")
+            return
+        try:
+            await self._start_compiled()
+        except (OSError, ImportError) as error:
+            log.warning("using the Python shim: the compiled shim cannot be used: %s", error)
+        else:
+            log.info("using the compiled shim, and the Python shim for jobs with secrets or limits")
+
+    async def _start_compiled(self) -> None:
+        # Not that of a virtual environment, which an upgrade may remove.
+        python = getattr(sys, "_base_executable", sys.executable)
+        await asyncio.to_thread(_check_programs, python)
+        self._code = await asyncio.to_thread(_shim_code, self._directory)
+        code = self._code.fileno()
+        compiled = Forker([str(PROGRAM), str(code), python], [code], is_optional=True)
+        await compiled.start()
+        self._compiled = compiled
+
+    def _log_fallback(self, reason: str) -> None:
+        """Log each reason once: most of them hold for every run on this machine."""
+        if reason not in self._logged:
+            self._logged.add(reason)
+            log.warning("using the Python shim for runs where the compiled shim fails: %s", reason)
 
     def ask(self, directory: str, cgroup: str = "") -> Answer:
         """Ask for a shim of Python, from the thread that wrote its directory."""
@@ -79,13 +104,23 @@ class Launcher:
         byte of the file with the code, its latch. Await the answer also when the writing failed.
         """
         compiled, code, latch = self._compiled, self._code, next(self._latches)
-        if not plan or compiled is None or code is None or not _lock(code, latch):
+        if not plan or compiled is None or code is None or compiled.has_given_up:
+            yield None
+            return
+        try:
+            fcntl.lockf(code, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, latch)
+        except OSError as error:
+            self._log_fallback(f"the data directory has no file locks ({error.strerror})")
             yield None
             return
 
         async def answer() -> Meta | None:
-            with contextlib.suppress(Declined):
+            try:
                 return await compiled.answer(number)
+            except Declined as error:
+                if not compiled.has_given_up:  # which was logged
+                    where = " into a control group" if cgroup else ""
+                    self._log_fallback(f"it cannot be forked{where} ({error})")
             return await self.ask(directory, cgroup)()
 
         try:
@@ -138,24 +173,27 @@ def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
     return size <= REQUEST_BYTES
 
 
-def _lock(file: IO[bytes], byte: int) -> bool:
-    try:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, byte)
-    except OSError:  # a file system without locks
-        return False
-    return True
+def _check_programs(python: str) -> None:
+    """Raise OSError unless the compiled shim runs here, and can become that Python."""
+    status = subprocess.run([PROGRAM], check=False).returncode  # noqa: S603
+    if status != _USAGE_STATUS:
+        raise OSError(f"{PROGRAM} ended with status {status}")
+    if not os.access(python, os.X_OK):
+        raise OSError(f"{python} cannot be executed")
 
 
-def _runs_here() -> bool:
-    try:
-        return subprocess.run([PROGRAM], check=False).returncode == _USAGE_STATUS  # noqa: S603
-    except OSError:  # not built, or for another kind of machine
-        return False
+def _shim_code(directory: Path | None) -> IO[bytes]:
+    """Return a nameless file with the modules of a shim, which Python can run. Raises OSError."""
+    with contextlib.ExitStack() as on_failure:
+        file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
+        _write_archive(file)
+        # A shim opens it by this path, which some file systems refuse for a file without a name.
+        os.close(os.open(f"/proc/self/fd/{file.fileno()}", os.O_RDONLY))
+        on_failure.pop_all()
+    return file
 
 
-def _shim_code() -> IO[bytes]:
-    """Return a nameless file with the modules of a shim, which Python can run."""
-    file = tempfile.TemporaryFile()  # noqa: SIM115  open as long as shims are started
+def _write_archive(file: IO[bytes]) -> None:
     names = ["croncord", "croncord.frames", "croncord.node"]
     names += [f"croncord.node.{name}" for name in _SHIM]
     with zipfile.ZipFile(file, "w") as archive:
@@ -171,4 +209,3 @@ def _shim_code() -> IO[bytes]:
             content = importlib.util.MAGIC_NUMBER + bytes(12) + marshal.dumps(code)
             archive.writestr(f"{path}.pyc", content)
     file.flush()
-    return file

@@ -19,6 +19,7 @@ import json
 import os
 import posixpath
 import pwd
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -33,6 +34,7 @@ from croncord.node.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.rundir import StartRefused
 from croncord.node.script import prepare_script
+from croncord.node.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.ports import LaunchRequest, LogKey
 
 _FALLBACK_HOME: Final = "/"
@@ -308,7 +310,15 @@ def _write(path: str | Path, content: bytes, mode: int) -> None:
 def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest) -> _Homes:
     if not account.is_other or _is_open_to_all(runs):
         return _Homes()
-    outside = partial(tempfile.mkdtemp, prefix=f"croncord-{posixpath.basename(directory)}-")
+    place = next(filter(_is_open_to_all, usable_temp_dirs(SHARED_MEMORY)), None)
+    if place is None:
+        closed = (str(path) for path in (runs, *runs.parents) if not _lets_pass(path))
+        raise StartRefused(
+            f"{account.name} cannot enter the data directory, and no temporary directory is writable "
+            f"and has room for the script; make room in /tmp, or run: chmod o+x {shlex.join(closed)}"
+        )
+    prefix = f"croncord-{posixpath.basename(directory)}-"
+    outside = partial(tempfile.mkdtemp, prefix=prefix, dir=place)
     return _Homes(outside(), "" if request.files_bytes is None else outside())
 
 
@@ -351,7 +361,11 @@ def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
 
 
 def _is_open_to_all(directory: Path) -> bool:
-    return all(path.stat().st_mode & 0o001 for path in (directory, *directory.parents))
+    return all(map(_lets_pass, (directory, *directory.parents)))
+
+
+def _lets_pass(directory: Path) -> bool:
+    return bool(directory.stat().st_mode & 0o001)
 
 
 def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:

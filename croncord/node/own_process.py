@@ -1,5 +1,6 @@
 """The daemon's own process: its limit of open files, and what it takes of the machine."""
 
+import logging
 import resource
 from collections.abc import Iterable
 from typing import Final
@@ -8,19 +9,30 @@ import psutil
 
 from croncord.metrics import Family, counter, gauge
 
+log = logging.getLogger(__name__)
+
 _OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)
 """What this process began with."""
 
 
 def raise_open_files() -> None:
     """Let this process open as many files as it may: every connection is one."""
-    _, hard = _OPEN_FILES
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    soft, hard = _OPEN_FILES
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    except (OSError, ValueError) as error:  # Python reports EPERM as a ValueError
+        log.warning("the limit of open files stays at %d: %s", soft, error)
 
 
 def restore_open_files(pid: int) -> None:
     """Give a child the limit that this process began with: select(2) fails beyond 1,024."""
-    resource.prlimit(pid, resource.RLIMIT_NOFILE, _OPEN_FILES)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limits == _OPEN_FILES:
+        return
+    try:
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, _OPEN_FILES)
+    except (OSError, ValueError) as error:
+        log.warning("scripts inherit the node's limit of %d open files: %s", limits[0], error)
 
 
 class OwnProcess:

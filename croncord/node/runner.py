@@ -69,7 +69,7 @@ class ProcessRunner:
         self._logs = logs
         self._clock = clock
         self._groups = groups
-        self._forker = Launcher(python)
+        self._forker = Launcher(python, runs)
         self._attempts: dict[LogKey, _Attempt] = {}
         self._crowd = Crowd(0.0)
         self._pace = Pace()
@@ -105,6 +105,8 @@ class ProcessRunner:
         """Start the zygote; adopt the attempts of an earlier life and return them."""
         keys = await asyncio.to_thread(self._survey)
         await self._forker.start()
+        if not self._groups.is_used:
+            log.info("runs get no control groups: %s", self._groups.lacking)
         self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
         for key in keys:
             supervision, launched = self._supervision(key), asyncio.Event()

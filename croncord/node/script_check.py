@@ -15,7 +15,7 @@ from typing import Final
 CHECK_SECONDS: Final = 2.0
 FINDINGS_MAX: Final = 20
 _AT_ONCE: Final = 2
-_SHELL_ERROR = re.compile(rb"^[^\n]*?(?:line )?(\d+): (.*)$", re.MULTILINE)
+_SHELL_ERROR = re.compile(rb"^[^\n]*?(?:line )?(\d{1,9}): (.*)$", re.MULTILINE)
 _PYTHON_CHECK = """
 import ast, sys, warnings
 warnings.simplefilter("ignore")

@@ -24,7 +24,7 @@ from croncord.node.capture import STDERR, STDOUT, Capture
 from croncord.node.cgroup import Cgroup, group_of
 from croncord.node.control import Control, PollLoop, listen_at
 from croncord.node.kill import Ending, Process, boot_id, find_processes, look, marks_of
-from croncord.node.launch import Launched, LaunchError, launch
+from croncord.node.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.mask import Mask
 from croncord.node.spawn import WAIT_SECONDS_MAX, boottime
 from croncord.node.usage import Gauge, cpu_seconds
@@ -108,7 +108,12 @@ class Files(NamedTuple):
 def open_files() -> Files:
     """Make what the shim writes, and reserve room for the result. Raises OSError."""
     result = os.open(rundir.RESULT, os.O_CREAT | os.O_WRONLY, 0o600)
-    os.posix_fallocate(result, 0, rundir.RESULT_BYTES)
+    try:
+        os.posix_fallocate(result, 0, rundir.RESULT_BYTES)
+    except OSError:  # not supported here; on a full disk the writing fails too
+        at = 0
+        while at < rundir.RESULT_BYTES:
+            at += os.pwrite(result, bytes(rundir.RESULT_BYTES - at), at)
     spool = os.open(rundir.SPOOL, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     # The path is relative: the whole one may be too long for a socket.
     return Files(result, spool, listen_at(rundir.CONTROL))
@@ -155,7 +160,7 @@ class Shim:
         try:
             self._make_group()
             self._wait_ahead()
-            launched = launch(self._order, self._group) if self._ending is None else None
+            launched = self._launch() if self._ending is None else None
         except LaunchError as error:
             self._outcome, self._notes = "start_failed", [str(error)]
             launched = None
@@ -229,6 +234,18 @@ class Shim:
             return
         self._group = group
         self._gauge = Gauge(self._order["memory_bytes"], self._order["processes"], group)
+
+    def _launch(self) -> Launched:
+        try:
+            return launch(self._order, self._group)
+        except JoinError as error:
+            if self._group is None or self._order["cpu_percent"] is not None:
+                raise
+            self._notes.append(f"it ran without a control group: {error}")
+            self._group.remove()
+        self._group = None
+        self._gauge = Gauge(self._order["memory_bytes"], self._order["processes"])
+        return launch(self._order)
 
     def _adopt(self, launched: Launched) -> None:
         self._main = launched.pid

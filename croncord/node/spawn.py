@@ -60,6 +60,15 @@ def boottime() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
+def close_from(first: int) -> None:
+    """Close every descriptor from this number on.
+
+    Without `close_range` (Linux 5.9) Python closes each number in turn, so the range ends at the
+    highest open descriptor: the limit of open files is a billion in some containers.
+    """
+    os.closerange(first, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208  no pathlib in a shim
+
+
 class Started(NamedTuple):
     """A script that began."""
 

@@ -155,10 +155,8 @@ def _proportional_bytes(pid: int) -> int:
             for line in file:
                 if line.startswith(b"Pss:"):
                     return int(line.split()[1]) * 1024
-    except PermissionError:  # it became somebody else: then what is resident has to do
+    except OSError:  # it changed its user, is gone, or Linux is older than 4.14
         return _resident_bytes(pid)
-    except OSError:  # gone meanwhile
-        pass
     return 0
 
 

@@ -1,5 +1,6 @@
 """How this machine is doing. The only place that asks psutil."""
 
+import logging
 from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
@@ -11,6 +12,8 @@ from croncord.domain.health import HealthCheck
 from croncord.node.cgroup_root import CgroupRoot
 from croncord.node.pressure import Room, pressure
 from croncord.vitals import Vitals
+
+log = logging.getLogger(__name__)
 
 
 class VitalsProbe:
@@ -54,13 +57,14 @@ class VitalsProbe:
         self._directory = directory
         self._clock = clock
         self._started = clock.monotonic()
+        self._counts_threads = _can_count_threads()
         psutil.cpu_percent(interval=None)  # each call measures since the one before
 
     def measure(self, running_runs: int, applied_index: int) -> Vitals:
         """Return the vitals of now; cpu is the mean since the measurement before."""
         memory = psutil.virtual_memory()
         disk = psutil.disk_usage(str(self._directory))
-        threads, threads_total = _threads()
+        threads, threads_total = _threads() if self._counts_threads else (0, 0)
         room = Room(
             memory_bytes=memory.available,
             memory_total_bytes=memory.total,
@@ -92,6 +96,15 @@ class VitalsProbe:
             checks=self._checks(),
             counts=self._counts(),
         )
+
+
+def _can_count_threads() -> bool:
+    try:
+        _threads()
+    except (OSError, ValueError) as error:  # a sandbox that hides or empties these files
+        log.warning("this node cannot detect a shortage of processes: %s", error)
+        return False
+    return True
 
 
 def _threads() -> tuple[int, int]:

@@ -37,7 +37,7 @@ from croncord.node.cgroup import make_group
 from croncord.node.cgroup_fork import fork_into
 from croncord.node.kill import boot_id
 from croncord.node.shim import become_shim
-from croncord.node.spawn import IGNORED
+from croncord.node.spawn import IGNORED, close_from
 
 MESSAGE_BYTES: Final = 16 * 1024
 
@@ -94,7 +94,7 @@ class Zygote:
         try:
             # Keep the socket for the word that all is ready, close what else the zygote holds.
             os.dup2(self._daemon.fileno(), 3, inheritable=False)
-            os.closerange(4, os.sysconf("SC_OPEN_MAX"))
+            close_from(4)
             self._daemon.detach()
             self._daemon = socket.socket(fileno=3)
             become_shim(directory, functools.partial(self._tell_last, wish), is_inside=is_inside)

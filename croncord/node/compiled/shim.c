@@ -338,11 +338,20 @@ static bool enter_directory(struct request *it) {
     return chdir(it->directory) == 0;
 }
 
+/* As `open_files` in `shim.py`: where `fallocate` is not supported, zeros take the room. */
+static bool reserve_result(void) {
+    static char zeros[RESULT_BYTES];
+    if (posix_fallocate(run.result, 0, RESULT_BYTES) == 0) return true;
+    for (ssize_t at = 0, part; at < RESULT_BYTES; at += part)
+        if ((part = pwrite(run.result, zeros, (size_t)(RESULT_BYTES - at), at)) < 0) return false;
+    return true;
+}
+
 static bool open_files(void) {
     struct sockaddr_un control = {.sun_family = AF_UNIX, .sun_path = "control"};
     run.order = open("order", O_RDONLY | O_CLOEXEC); /* a script may remove it before Python wants it */
     run.result = open("result", O_CREAT | O_WRONLY | O_CLOEXEC, 0600);
-    if (run.result < 0 || (errno = posix_fallocate(run.result, 0, RESULT_BYTES)) != 0) return false;
+    if (run.result < 0 || !reserve_result()) return false;
     run.spool = open("spool", O_CREAT | O_WRONLY | O_APPEND | O_CLOEXEC, 0600);
     run.server = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     return run.order >= 0 && run.spool >= 0 && run.server >= 0 &&

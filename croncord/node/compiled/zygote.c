@@ -13,9 +13,9 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/sched.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,6 +27,15 @@
 #include <unistd.h>
 
 enum { REQUEST_BYTES = 64 * 1024, FIELDS_MAX = 4096, GROUP_TRIES = 5 };
+
+/* From linux/sched.h, which is missing with musl and lacks these before Linux 5.7. */
+#ifndef SYS_clone3
+#define SYS_clone3 435
+#endif
+static const uint64_t INTO_CGROUP = 0x200000000;
+struct clone_request {
+    uint64_t flags, pidfd, child_tid, parent_tid, exit_signal, stack, stack_size, tls, set_tid, set_tid_size, cgroup;
+};
 
 struct child {
     pid_t pid;
@@ -100,8 +109,7 @@ static pid_t fork_into(const char *cgroup) {
     if (!*cgroup) return fork();
     int place = make_group(cgroup);
     if (place < 0) return -1;
-    struct clone_args wanted = {
-        .flags = CLONE_INTO_CGROUP, .exit_signal = SIGCHLD, .cgroup = (unsigned)place};
+    struct clone_request wanted = {.flags = INTO_CGROUP, .exit_signal = SIGCHLD, .cgroup = (unsigned)place};
     pid_t pid = (pid_t)syscall(SYS_clone3, &wanted, sizeof wanted);
     close(place);
     return pid;
@@ -156,6 +164,7 @@ int main(int argc, char **argv) {
     sigaddset(&watched, SIGCHLD);
     sigprocmask(SIG_SETMASK, &watched, NULL);
     common.signals = signalfd(-1, &watched, SFD_NONBLOCK | SFD_CLOEXEC);
+    if (common.signals < 0) return 1;
 
     struct pollfd polled[] = {{common.signals, POLLIN, 0}, {common.daemon, POLLIN, 0}};
     for (;;) {

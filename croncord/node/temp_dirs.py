@@ -1,0 +1,32 @@
+"""Temporary directories that can be written now. Jobs fill `/tmp`, and containers make it read-only."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+ROOM_BYTES: Final = 2 * 1024 * 1024
+"""A directory with less free space counts as full. The largest script has half of this."""
+
+_VARIABLES: Final = ("TMPDIR", "TEMP", "TMP")
+_STANDARD: Final = ("/tmp", "/var/tmp")  # noqa: S108  used only through `tempfile`
+SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108  likewise
+
+
+def usable_temp_dirs(*last_resorts: str) -> Iterator[Path]:
+    """Yield the system's temporary directories that are writable and not full, best first. Blocks."""
+    named = (os.environ.get(variable, "") for variable in _VARIABLES)
+    for name in dict.fromkeys((*named, *_STANDARD, *last_resorts)):
+        if name and _is_usable(name):
+            yield Path(name).resolve()
+
+
+def _is_usable(directory: str) -> bool:
+    try:
+        room = os.statvfs(directory)
+    except OSError:  # missing, or not accessible to this user
+        return False
+    # A file system without a limit reports a total of 0.
+    has_space = not room.f_blocks or room.f_bavail * room.f_frsize >= ROOM_BYTES
+    has_inodes = not room.f_files or room.f_favail > 0
+    return has_space and has_inodes and os.access(f"{directory}/.", os.W_OK)
