@@ -1,11 +1,15 @@
-"""The commands of the cluster transcripts, played on a simulated cluster."""
+"""The commands of the cluster transcripts, played on a simulated cluster.
+
+The output leaves out what a correct cluster is free to choose. Events of one second are sorted. A
+node is named only if the job's target requires that node, or while the node has a fault.
+"""
 
 import asyncio
 import random
 from datetime import UTC, datetime, timedelta
-from itertools import product
 
-from cluster_jobs import OVERLAPS
+import cluster_matrix
+from cluster_machine import Witness
 from cluster_workload import Call, People, put
 from cluster_world import SimulatedNode, World
 from datadriven import Command
@@ -13,19 +17,25 @@ from datadriven import Command
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec, Misfire, Retries, Target
 from croncord.domain.run import Run, run_id
+from croncord.ports import LogKey
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, RequestKill, TriggerRun
 
 _UNITS = {"s": 1, "m": 60, "h": 3600}
 _FAR = 10**9
+_BEGINS, _ENDS, _RECORD = range(3)
+_PROCESS_ENDS = {RunState.SUCCEEDED: "exited 0", RunState.KILLED: "killed"}
 
 
 class Stage:
     """One transcript's cluster. `start` comes first."""
 
-    def __init__(self) -> None:
+    def __init__(self, seed: int = 1) -> None:
+        self._seed = seed
         self._told_until = 0.0
-        self._leader = ""
+        self._leader: str | None = None
+        self._swapped: dict[str, str] = {}
+        self._booted = 0.0
 
     async def handle(self, command: Command) -> str:
         """Carry a command out and return what it prints."""
@@ -34,16 +44,18 @@ class Stage:
     # The cluster
 
     async def do_start(self, command: Command) -> str:
-        """`start [nodes=3] [at=2026-11-24T11:59:30] [lost_after=60]`: up and knowing each other."""
+        """`start [nodes=3] [at=2026-11-24T11:59:30] [lost_after=60]`: n1 is the node that leads first."""
         options = command.options
         names = tuple(f"n{index + 1}" for index in range(int(options.get("nodes", "3"))))
         start = datetime.fromisoformat(options.get("at", "2026-11-24T11:59:30"))
         limits = PlannerTimeouts(lost_after_seconds=float(options.get("lost_after", "60")))
         epoch = start.replace(tzinfo=UTC) - timedelta(seconds=10)
-        self.world = World(seed=1, node_names=names, limits=limits, epoch=epoch)
+        self.world = World(seed=self._seed, node_names=names, limits=limits, epoch=epoch)
         self.people = People(self.world, random.Random(1))
         await self.world.begin()
         await asyncio.sleep(10 - self.world.time)
+        self._leader = self.world.leader().name
+        self._swapped = {"n1": self._leader, self._leader: "n1"}
         return self._news()
 
     async def do_pass(self, command: Command) -> str:
@@ -51,12 +63,19 @@ class Stage:
         await asyncio.sleep(_seconds(command.words[0]))
         return self._news()
 
+    async def do_within(self, command: Command) -> str:
+        """`within 5s`: like `pass`, without the times and the order of the events."""
+        await asyncio.sleep(_seconds(command.words[0]))
+        return self._news(has_times=False)
+
     async def do_until(self, command: Command) -> str:
-        """`until 12:03:20`: time goes by until then."""
+        """`until 12:03:20 [events=no]`: time goes by until then."""
         clock = datetime.strptime(command.words[0], "%H:%M:%S").time()  # noqa: DTZ007 - a time of day
         moment = datetime.combine(self.world.instant().date(), clock, tzinfo=UTC)
         moment += timedelta(days=moment < self.world.instant())
         await asyncio.sleep((moment - self.world.instant()).total_seconds())
+        if command.options.get("events") == "no":
+            self._told_until = self.world.time
         return self._news()
 
     async def do_crash(self, command: Command) -> str:
@@ -76,6 +95,7 @@ class Stage:
         for node in self._nodes(command):
             if node.life is None:
                 node.boot()
+        self._booted = self.world.time
         return self._news()
 
     async def do_freeze(self, command: Command) -> str:
@@ -105,27 +125,27 @@ class Stage:
         return self._news()
 
     async def do_nodes(self, _command: Command) -> str:
-        """`nodes`: how the leader sees them, and who believes to lead."""
+        """`nodes`: how the leader sees them, and which of them believe that they lead."""
         lines = []
         for node in self.world.nodes.values():
             agreed = self.world.account.state.nodes[node.name]
-            life = "dead" if node.life is None else "running" if node.is_up else "frozen"
             leads = node.is_up and node.member.status().role == "leader"
             mark = ", leads" if leads else ""
-            lines.append(f"{node.name}: {'up' if agreed.up else 'down'}, {life}{mark}")
-        return "\n".join(lines)
+            fault = self._fault(node.name) or "healthy"
+            lines.append(f"{fault} node: {'up' if agreed.up else 'down'}{mark}")
+        return "\n".join(sorted(lines))
 
     # Jobs
 
     async def do_job(self, command: Command) -> str:
         """`job NAME schedule=EXPR [...]`: create it; `seconds`, `fails`, `term` are its script's."""
         name = command.words[0]
-        return self._answer(await self.people.create(_spec(name, command.options), name))
+        return self._answer(await self.people.create(self._spec(name, command.options), name))
 
     async def do_edit(self, command: Command) -> str:
         """`edit NAME ...`: replace its definition."""
         name = command.words[0]
-        spec = _spec(name, command.options)
+        spec = self._spec(name, command.options)
 
         def build(at):
             return put(name, spec, at, None, self.world.account.state.jobs.get(name))
@@ -166,7 +186,7 @@ class Stage:
 
     async def do_run(self, command: Command) -> str:
         """`run NAME [node=n2]`: run now."""
-        name, node = command.words[0], command.options.get("node", "")
+        name, node = command.words[0], self._swap(command.options.get("node", ""))
 
         def build(at):
             return TriggerRun(
@@ -187,34 +207,72 @@ class Stage:
 
     async def do_ask(self, command: Command) -> str:
         """`ask n1`: try to change something through this node."""
-        node = self.world.nodes[command.words[0]]
+        node = self.world.nodes[self._swap(command.words[0])]
         call = await self.people.change(lambda at: PauseCluster(at=at, paused=False), node)
         return self._answer(call)
 
     async def do_matrix(self, command: Command) -> str:
         """`matrix ...`: a job for each combination of misfire, overlap and delivery."""
-        policies = ("skip", "run_once", "run_all")
-        for misfire, overlap, delivery in product(policies, OVERLAPS, ("most", "least")):
+        for misfire, overlap, delivery in cluster_matrix.COMBINATIONS:
             name = f"{misfire}-{overlap}-{delivery}"
             fields = {"misfire": misfire, "overlap": overlap, "delivery": f"at_{delivery}_once"}
-            await self.people.create(_spec(name, {**command.options, **fields}), name)
+            await self.people.create(self._spec(name, {**command.options, **fields}), name)
         return ""
 
+    # Results
+
+    async def do_outcomes(self, _command: Command) -> str:
+        """`outcomes`: the state of each run of the matrix."""
+        return cluster_matrix.outcomes(self.world)
+
+    async def do_starts(self, _command: Command) -> str:
+        """`starts`: when each process of the matrix started."""
+        return cluster_matrix.starts(self.world)
+
+    async def do_concurrent(self, _command: Command) -> str:
+        """`concurrent`: the jobs that had several processes at the same time, and how many."""
+        jobs = sorted(self.world.account.state.jobs)
+        counts = {job: cluster_matrix.most_at_once(self.world, job) for job in jobs}
+        return "\n".join(f"{job}: {count}" for job, count in counts.items() if count > 1)
+
+    async def do_late_records(self, _command: Command) -> str:
+        """`late-records`: the runs whose record was not final soon after its cause.
+
+        The limit is a second after the scheduled time or the end of the last process, or five
+        seconds after the last boot.
+        """
+        lines = []
+        for closed in self.world.account.closed.values():
+            for at, run in closed:
+                process = self._process(run)
+                cause = self.world.instant(process.ended) if process else run.nominal_time
+                is_prompt = self.world.instant(at) - cause < timedelta(seconds=1)
+                if not is_prompt and not 0 <= at - self._booted < 5:
+                    lines.append(f"{self.world.instant(at):%H:%M:%S} {run.job_id} {self._row(run)}")
+        return "\n".join(sorted(lines))
+
     async def do_rows(self, command: Command) -> str:
-        """`rows [NAME] [nodes=no]`: the ledger, oldest first, open rows included."""
-        nodes = command.options.get("nodes") != "no"
+        """`rows [NAME]`: the run records, oldest first, active runs included."""
         wanted = command.words[0] if command.words else ""
         runs = [r for r in self.world.account.seen.values() if wanted in ("", r.job_id)]
-        runs.sort(key=lambda run: (run.job_id, run.nominal_time, run.target))
+        runs.sort(key=lambda run: (run.job_id, run.nominal_time, self._swap(run.target)))
         lines, job_id = [], ""
         for run in runs:
             if not wanted and run.job_id != job_id:
                 job_id = run.job_id
                 lines.append(f"{job_id}:")
-            lines.append(("  " if not wanted else "") + _row(run, nodes=nodes))
+            lines.append(("  " if not wanted else "") + self._row(run))
         return "\n".join(lines)
 
-    # Telling
+    # Output
+
+    def _swap(self, name: str) -> str:
+        """Translate a node's name from the transcript to the cluster, or back."""
+        return self._swapped.get(name, name)
+
+    def _spec(self, name: str, options: dict[str, str]) -> JobSpec:
+        nodes = options["on"].split(",") if "on" in options else ()
+        return _spec(name, options, tuple(map(self._swap, nodes)))
 
     def _some_node(self) -> SimulatedNode | None:
         return self.world.leader()
@@ -228,7 +286,7 @@ class Stage:
         if word == "executor":
             ran = [w for w in self.world.witnesses if w.ended is None]
             return [self.world.nodes[ran[-1].node]]
-        return [self.world.nodes[word]]
+        return [self.world.nodes[self._swap(word)]]
 
     def _answer(self, call: Call) -> str:
         if call.result == "ok":
@@ -239,49 +297,77 @@ class Stage:
             said = f"{type(call.value).__name__}: {call.value}"
         return f"{said}\n{self._news()}"
 
-    def _news(self) -> str:
-        """What began, ended or became final since the last command, and who leads now."""
-        world, since = self.world, self._told_until
-        self._told_until = world.time
-        news = []
-        for seen in world.witnesses:
-            name = f"{seen.job_id} of {seen.nominal[11:19]}" + (
-                f", attempt {seen.key.attempt}" if seen.key.attempt > 1 else ""
-            )
-            if since < seen.began <= world.time:
-                news.append((seen.began, f"{seen.node} begins {name}"))
-            if seen.ended is not None and since < seen.ended <= world.time:
-                news.append((seen.ended, f"{seen.node} ends {name}: {seen.how}"))
-        for applied in world.account.applied:
-            if since < applied.time <= world.time:
-                news += [
-                    (applied.time, f"row: {row.job_id} {_row(row)}") for row in applied.outcome.rows
-                ]
-        news.sort(key=lambda each: each[0])
-        lines = [f"{world.instant(at):%H:%M:%S} {text}" for at, text in news]
-        leader = world.leader()
-        name = leader.name if leader is not None else "nobody"
-        if name != self._leader:
-            self._leader = name
-            lines.append(f"{world.instant():%H:%M:%S} {name} leads")
+    def _news(self, *, has_times: bool = True) -> str:
+        """What began, ended or became final since the last command, and what a leader's fault led to."""
+        since, self._told_until = self._told_until, self.world.time
+        news = [
+            (f"{self.world.instant(at):%H:%M:%S} " if has_times else "", *event)
+            for at, *event in self._events()
+            if since < at <= self.world.time
+        ]
+        lines = [time + text for time, *_order, text in sorted(news)]
+        leader = self.world.leader()
+        name = leader.name if leader is not None else None
+        if name != self._leader and (self._leader is None or self._fault(self._leader)):
+            lines.append("a new leader is elected" if name else "no node leads")
+        self._leader = name
         return "\n".join(lines)
 
+    def _events(self):
+        """Yield the time, the sort key and the text of each event so far."""
+        for seen in self.world.witnesses:
+            run, attempt = self.world.account.seen[seen.key.run_id], seen.key.attempt
+            order = (run.job_id, run.nominal_time, self._swap(run.target), attempt)
+            name = f"{seen.job_id} of {seen.nominal[11:19]}"
+            name += f", attempt {attempt}" if attempt > 1 else ""
+            name += self._place(run, seen.node)
+            yield seen.began, order, _BEGINS, f"begins {name}"
+            if seen.ended is not None:
+                yield seen.ended, order, _ENDS, f"ends {name}: {seen.how}"
+        for closed in self.world.account.closed.values():
+            for at, run in closed:
+                order = (run.job_id, run.nominal_time, self._swap(run.target), run.attempt)
+                yield at, order, _RECORD, f"row: {run.job_id} {self._row(run)}"
 
-def _row(run: Run, *, nodes: bool = True) -> str:
-    target = f" for {run.target}" if run.target else ""
-    is_told = nodes and run.node and run.state is not RunState.SKIPPED
-    node = f" on {run.node}" if is_told else ""
-    attempts = f", attempt {run.attempt}" if run.attempt > 1 else ""
-    before = "".join(f" ({a.number} {a.state})" for a in run.attempts)
-    why = f" {run.reason}" if run.reason else ""
-    return f"{run.nominal_time:%H:%M:%S}{target} {run.trigger}: {run.state}{why}{node}{attempts}{before}"
+    def _row(self, run: Run) -> str:
+        process = self._process(run)
+        if process is not None:  # the output omits most nodes, so they are compared here
+            assert run.node == process.node, (run, process)
+        if run.state in _PROCESS_ENDS and process is not None:
+            assert process.how == _PROCESS_ENDS[run.state], (run, process)
+        assert process is not None or run.state is not RunState.SUCCEEDED, run
+        target = f" for {self._swap(run.target)}" if run.target else ""
+        has_node = run.node and run.state is not RunState.SKIPPED
+        node = self._place(run, run.node) if has_node else ""
+        attempts = f", attempt {run.attempt}" if run.attempt > 1 else ""
+        before = "".join(f" ({a.number} {a.state})" for a in run.attempts)
+        why = f" {run.reason}" if run.reason else ""
+        return f"{run.nominal_time:%H:%M:%S}{target} {run.trigger}: {run.state}{why}{node}{attempts}{before}"
+
+    def _process(self, run: Run) -> Witness | None:
+        """The process of a run's last attempt, if it started."""
+        key = LogKey(run.id, run.attempt)
+        return next((it for it in self.world.witnesses if it.key == key), None)
+
+    def _place(self, run: Run, node: str) -> str:
+        if run.target or len(self.world.account.definition_of(run).target.nodes) == 1:
+            return f" on {self._swap(node)}"
+        fault = self._fault(node)
+        return f" on the {fault} node" if fault else ""
+
+    def _fault(self, name: str) -> str:
+        node = self.world.nodes[name]
+        if not node.is_up:
+            return "dead" if node.life is None else "frozen"
+        others = self.world.nodes.keys() - {name}
+        return "cut-off" if all((name, it) in self.world.network.cuts for it in others) else ""
 
 
 def _seconds(text: str) -> float:
     return float(text[:-1]) * _UNITS[text[-1]]
 
 
-def _spec(name: str, options: dict[str, str]) -> JobSpec:
+def _spec(name: str, options: dict[str, str], nodes: tuple[str, ...]) -> JobSpec:
     script = "play {} {} {}".format(
         options.get("seconds", "0.2"), options.get("fails", "0"), options.get("term", "0")
     )
@@ -303,6 +389,6 @@ def _spec(name: str, options: dict[str, str]) -> JobSpec:
         kill_grace_seconds=int(options.get("grace", "10")),
         target=Target(
             every_node=options.get("every_node") == "yes",
-            nodes=tuple(options["on"].split(",")) if "on" in options else (),
+            nodes=nodes,
         ),
     )

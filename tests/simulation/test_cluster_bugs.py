@@ -50,7 +50,7 @@ KNOWN_SEEDS = {
     "what_left_no_trace_before_a_power_cut_never_began": 0,
     "who_comes_back_late_is_not_heard": 1,
 }
-"""A seed that shows the bug, for those that show soon, so that the default run is short. Others are
+"""A seed that shows the bug, for those that show soon, so that the test is short. Others are
 tried when it does not: any change of the program makes other stories of the seeds."""
 SEEDS = 40
 """Within so many seeds each bug is found."""
@@ -66,6 +66,7 @@ def found(name, seeds):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(KNOWN_SEEDS))
 def test_a_planted_bug_is_found(name):
     first = KNOWN_SEEDS[name]
@@ -73,6 +74,7 @@ def test_a_planted_bug_is_found(name):
     assert found(name, [first, *others]) is not None, f"{name}: {BUGS[name].about}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(BUGS.keys() - KNOWN_SEEDS.keys()))
 def test_a_bug_that_shows_late_can_be_planted(name):
     with planted(name) as bug:

@@ -12,11 +12,14 @@ pytestmark = pytest.mark.simulation
 
 CORPUS = Path(__file__).parent / "data" / "failed_seeds.txt"
 """Seeds that once showed a bug in the product, each with what it was."""
+HEAVY_SEEDS = {42}
+"""Seeds of the corpus that cost as much as all the others together."""
 
 
 def corpus():
     lines = CORPUS.read_text().splitlines()
-    return [int(line.split()[0]) for line in lines if line and not line.startswith("#")]
+    seeds = [int(line.split()[0]) for line in lines if line and not line.startswith("#")]
+    return [pytest.param(it, marks=pytest.mark.heavy) if it in HEAVY_SEEDS else it for it in seeds]
 
 
 @pytest.mark.parametrize("seed", range(1000, 1010))
@@ -29,6 +32,7 @@ def test_what_failed_once_does_not_fail_again(seed):
     check(seed)
 
 
+@pytest.mark.slow
 def test_every_tick_is_accounted_for_under_fresh_seeds(capsys):
     seeds = [int.from_bytes(os.urandom(4)) for _ in range(4)]
     with capsys.disabled():  # to be replayed; a worker's standard output is lost

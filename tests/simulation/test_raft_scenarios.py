@@ -424,6 +424,7 @@ def test_the_layer_is_free_of(scenario):
     assert not scenario(Engine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "ablated"), SCENARIOS, ids=[s.__name__ for s, _ in SCENARIOS])
 def test_the_fault_is_there_when_its_cure_is_taken_out(scenario, ablated):
     assert scenario(ablated)

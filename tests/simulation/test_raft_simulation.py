@@ -54,6 +54,7 @@ def test_what_broke_once_does_not_break_again():
         check(seed)
 
 
+@pytest.mark.slow
 def test_every_promise_holds_for_a_sample_of_fresh_seeds(capsys):
     seeds = [int.from_bytes(os.urandom(4)) for _ in range(8)]
     with capsys.disabled():  # to be replayed; a worker's standard output is lost
@@ -72,6 +73,7 @@ class ForgetsToSync(Engine):
         self.log.dirty = self.log.dirty or dirty
 
 
+@pytest.mark.slow
 def test_the_simulation_notices_a_disk_that_is_not_synced():
     def breaks(seed):
         try:

@@ -61,6 +61,7 @@ def test_a_leader_that_dies_while_disks_are_slow_is_replaced(flush_seconds, slow
         assert seconds_without_a_leader(Engine, flush_seconds, seed=seed, slow=slow) < math.inf
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("engine_class", "flush_seconds"), [(GivesUpByTheClock, 0.6), (LeadsAlone, 4.0)]
 )

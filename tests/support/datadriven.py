@@ -3,13 +3,14 @@
     # a comment
     pass 2m
     ----
-    12:00:00 n2 begins backup of 12:00:00
+    12:00:00 begins backup of 12:00:00
 
 A command is one line, `name word key=value`; what is expected ends at an empty line. With `pytest
 --rewrite` the files are written anew from what the commands print now; commit the difference only
 when you understand it. The idea is that of cockroachdb/datadriven, as etcd/raft uses it.
 """
 
+import difflib
 import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -71,10 +72,10 @@ async def play(
             continue
         printed = "\n".join(line for line in (await handle(part)).splitlines() if line)
         written += [part.text, "----", *printed.splitlines(), ""]
-        assert rewrite or printed == part.expected, (
-            f"{path.name}:{part.line}: {part.text}\n"
-            f"expected:\n{part.expected}\n\nprinted:\n{printed}"
-        )
+        if not rewrite and printed != part.expected:
+            sides = part.expected.splitlines(), printed.splitlines()
+            difference = difflib.unified_diff(*sides, "expected:", "printed:", lineterm="")
+            raise AssertionError("\n".join([f"{path.name}:{part.line}: {part.text}", *difference]))
     if rewrite:
         text = "\n".join(written).rstrip("\n") + "\n"
         path.write_text(text)  # noqa: ASYNC240 - nothing else runs meanwhile
