@@ -21,10 +21,10 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-LEVEL: Final = 3
+LEVEL: Final = 4
 """The newest level that this release knows."""
 
-FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0")
+FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
 """The first release that knows level 1, level 2 and so on."""
 
 
@@ -79,8 +79,13 @@ def _levels(kind: type) -> tuple[int, tuple[_Marked, ...]]:
     for field in described.fields:
         level, values = _mark(field.type)
         if level > 1 or any(_levels(cls) != (1, ()) for cls in structs_in(field.type)):
-            fields.append((field.name, field.default, level, values))
+            fields.append((field.name, _default(field), level, values))
     return getattr(kind, "needs_level", 1), tuple(fields)
+
+
+def _default(field: inspect.Field) -> Any:
+    """Return a field's default; msgspec turns a mutable one, such as `{}`, into a factory."""
+    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
 
 def _mark(kind: inspect.Type) -> tuple[int, tuple[str, ...]]:

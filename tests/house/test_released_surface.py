@@ -43,6 +43,7 @@ def _with(value, *path):
 
 
 JOB = ("shapes", "JobSpec", "properties")
+NEXT_TIMES = "croncord.schedule.next_times"
 SETTINGS = ("settings", "$defs", "Settings", "properties")
 
 
@@ -70,6 +71,7 @@ SETTINGS = ("settings", "$defs", "Settings", "properties")
         ),
         (_without(*SETTINGS, "http"), "settings.http is gone"),
         (_without("notice", "run", "exit_code"), "a notice.run.exit_code is gone"),
+        (_without("functions", NEXT_TIMES), f"the Python function {NEXT_TIMES} is gone"),
         (_with({"type": "string", "default": ""}, *JOB, "new"), ""),
     ],
 )
@@ -77,3 +79,13 @@ def test_what_is_taken_away_is_named_and_what_is_added_is_fine(change, told):
     was, now = surface(), surface()
     change(now)
     assert [*losses(was, now)][:1] == ([told] if told else [])
+
+
+def test_a_public_function_keeps_its_parameters_and_may_gain_optional_ones():
+    was, now = surface(), surface()
+    parameters = now["functions"][NEXT_TIMES]
+    parameters.append(["limit", "KEYWORD_ONLY", "None"])
+    assert [*losses(was, now)] == []
+    parameters[0][0] = "expression"
+    (loss,) = losses(was, now)
+    assert loss.startswith(f"the Python function {NEXT_TIMES} takes other parameters")

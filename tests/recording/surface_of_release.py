@@ -5,7 +5,9 @@ Commands and options, calls and shapes of the API, settings, job files, notices,
 
 import argparse
 import importlib
+import inspect
 import json
+import pkgutil
 import re
 import sys
 from collections.abc import Iterator
@@ -27,6 +29,8 @@ from croncord.web.api.table import ENDPOINTS
 from croncord.web.errors import problem_of
 
 _TALK = {"description", "title", "summary", "operationId"}
+FUNCTIONS = ("croncord.schedule.next_times",)
+"""Public Python functions."""
 Json = dict[str, Any]
 
 
@@ -42,6 +46,7 @@ def surface() -> Json:
         "notice": _notice(),
         "problems": dict(sorted(_problems())),
         "python": _python_names(),
+        "functions": {name: _parameters(name) for name in FUNCTIONS},
     }
     return json.loads(json.dumps(found))
 
@@ -115,6 +120,15 @@ def _python_names() -> list[str]:
     pages = [root / "README.md", *sorted((root / "docs").glob("*.md"))]
     found = {name for page in pages for name in re.findall(r"`(croncord\.\w+)`", page.read_text())}
     return sorted(name for name in found if _is_module(name))
+
+
+def _parameters(name: str) -> list[list[str]]:
+    """Return a function's parameters in order, each with its kind and its default."""
+    parameters = inspect.signature(pkgutil.resolve_name(name)).parameters.values()
+    return [
+        [it.name, it.kind.name, "required" if it.default is it.empty else repr(it.default)]
+        for it in parameters
+    ]
 
 
 def _is_module(name: str) -> bool:

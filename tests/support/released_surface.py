@@ -31,6 +31,12 @@ def losses(then: Json, now: Json) -> Iterator[str]:
             importlib.import_module(name)
         except ImportError as error:
             yield f"the Python module {name} cannot be imported any more: {error}"
+    for name, old in then.get("functions", {}).items():
+        new = now["functions"].get(name)
+        if new is None:
+            yield f"the Python function {name} is gone"
+        elif new[: len(old)] != old or any(it[2] == "required" for it in new[len(old) :]):
+            yield f"the Python function {name} takes other parameters: {new}, before {old}"
 
 
 def _commands(then: Json, now: Json) -> Iterator[str]:

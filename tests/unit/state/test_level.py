@@ -1,14 +1,16 @@
 """The cluster's level: what counts only once every node understands it."""
 
-from typing import Annotated
+from datetime import timedelta
+from typing import Annotated, get_args
 
 import lmdb
 import msgspec
 import pytest
 from builders import NOON, Cluster, node
+from formats_of_release import formats
 from wire_ends import SECRET, End, turn_until
 
-from croncord.domain.level import LEVEL, needed_level, since
+from croncord.domain.level import LEVEL, drop_unset, needed_level, since
 from croncord.domain.model import JobSpec, Value
 from croncord.errors import StoreError
 from croncord.raft import journal as journals
@@ -16,7 +18,14 @@ from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.wire import transport as transports
 from croncord.state.command import Command
-from croncord.state.commands import PutJob, PutNode, PutView, RaiseLevel, RemoveNode
+from croncord.state.commands import (
+    AnyCommand,
+    PutJob,
+    PutNode,
+    PutView,
+    RaiseLevel,
+    RemoveNode,
+)
 from croncord.state.level_apply import (
     NeedsUpgrade,
     check_level,
@@ -26,7 +35,7 @@ from croncord.state.level_apply import (
     nodes_to_upgrade,
     release_level,
 )
-from croncord.state.snapshot import decode_state, encode_state
+from croncord.state.snapshot import StateCopy, decode_state, encode_state
 
 OLD, NEW = "0.1.0", "0.2.0"
 
@@ -40,6 +49,8 @@ class Outer(Value, frozen=True):
     colour: Annotated[str, since(2, "green", "blue")] = "red"
     inner: Inner = Inner()
     more: tuple[Inner, ...] = ()
+    labels: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012
+    notes: Annotated[list[str], since(3)] = msgspec.field(default_factory=list)
 
 
 class Paint(Command, frozen=True, kw_only=True, tag="Paint"):
@@ -58,12 +69,69 @@ class Polish(Paint, frozen=True, kw_only=True, tag="Polish"):
         (Paint(at=NOON, what=Outer(colour="green")), 2),
         (Paint(at=NOON, what=Outer(inner=Inner(speed=2))), 3),
         (Paint(at=NOON, what=Outer(more=(Inner(), Inner(speed=2)))), 3),
+        (Paint(at=NOON, what=Outer(size=9, labels={}, notes=[])), 1),
+        (Paint(at=NOON, what=Outer(labels={"a": "b"})), 2),
+        (Paint(at=NOON, what=Outer(notes=["a"])), 3),
         (Polish(at=NOON), 2),
         (PutJob(at=NOON, job_id="j", spec=JobSpec(name="j", script="x"), next_due=None), 1),
     ],
 )
 def test_a_command_needs_the_level_of_the_newest_thing_that_it_uses(command, level):
     assert needed_level(command) == level
+
+
+def test_unset_fields_with_mutable_defaults_are_left_out_of_json():
+    value = Outer(notes=["a"])
+    fields = msgspec.to_builtins(msgspec.structs.asdict(value)) | {"inner": {"speed": 1}}
+    drop_unset(value, fields)
+    assert "labels" not in fields
+    assert fields["notes"] == ["a"]
+
+
+def struct_types(kind):
+    """Yield every struct type that a type contains, at any depth."""
+    if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
+        yield kind
+        inner = [field.type for field in msgspec.structs.fields(kind)]
+    else:
+        inner = get_args(kind)
+    for each in inner:
+        yield from struct_types(each)
+
+
+def test_no_command_or_stored_value_needs_a_higher_level_for_fields_left_at_their_defaults():
+    wrong = {}
+    for kind in {*struct_types(AnyCommand), *struct_types(StateCopy)}:
+        required = {field.name: None for field in msgspec.structs.fields(kind) if field.required}
+        if (level := needed_level(kind(**required))) != getattr(kind, "needs_level", 1):
+            wrong[kind.__name__] = level
+    assert wrong == {}
+
+
+def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_does_not_enter():
+    described = formats()
+    hidden = [
+        path
+        for path, (_, _, level, _) in described.items()
+        for outer, (kind, *_) in described.items()
+        if level > 1 and not path.startswith("state.") and path.startswith(f"{outer}.")
+        if any(container in kind for container in ("dict(", "list(", "set("))
+    ]
+    assert hidden == []
+
+
+@pytest.mark.parametrize("level", range(1, LEVEL + 1))
+@pytest.mark.parametrize("overlap", ["skip", "allow", "queue_one", "replace"])
+def test_every_decision_about_a_plain_job_is_accepted_at_every_level(level, overlap):
+    cluster = Cluster()
+    cluster.state.level = level
+    job = cluster.add_job(schedule="* * * * * *", overlap=overlap)
+    for seconds in (1, 1, 1, 90, 1):
+        cluster.now += timedelta(seconds=seconds)
+        for command in cluster.plan().commands:
+            check_level(cluster.state, command)
+            cluster.do(command)
+        assert cluster.state.jobs[job.id].next_due > cluster.now
 
 
 def cluster_of(*versions):
