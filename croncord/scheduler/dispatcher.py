@@ -7,19 +7,21 @@ refuses those of an older one.
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
 import msgspec
 
 from croncord.cluster_clock import ClusterClock
+from croncord.domain.level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports
 from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.clock_commands import RescheduleJobs
 from croncord.state.command import LeaderCommand
-from croncord.state.commands import AnyCommand, TriggerRun
+from croncord.state.commands import AnyCommand, AssignRuns, ConcludeRuns, DecideTicks, TriggerRun
+from croncord.state.level_apply import NeedsUpgrade
 from croncord.state.port import Replica, ReplicaStatus, nothing_follows
 from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
@@ -29,6 +31,11 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS = 0.2
 FIRST_REPORTS_SECONDS = 0.25
 """A new leader waits at most that long for the reports of half of the others."""
+POSTPONE_SECONDS = 5.0
+"""Jobs whose ticks could not be decided are left out of plans for at most that long."""
+
+_BATCH_FIELDS = {DecideTicks: "jobs", AssignRuns: "assignments", ConcludeRuns: "conclusions"}
+"""Commands that carry independent decisions, and the field that holds them."""
 
 
 class Dispatcher:
@@ -57,6 +64,8 @@ class Dispatcher:
         self._looked_into: tuple[int, int, int] | None = None
         """When it was last looked into whether the clock was set back: term, level, how often it was."""
         self._set_back_at: datetime | None = None
+        self._postponed: frozenset[str] = frozenset()
+        self._postponed_until = 0.0
 
     async def run(self) -> None:
         """Decide for ever; cancel to stop."""
@@ -105,17 +114,64 @@ class Dispatcher:
         occasion = (status.term, state.level, self._clock.times_set_back)
         if occasion != self._looked_into:
             self._set_back_at = self._set_back_at or self._clock.now()
+        if self._clock.monotonic() >= self._postponed_until:
+            self._postponed = frozenset()
         facts = self._facts(status)
         decided = plan(state, facts, self._limits)
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
             self._looked_into, self._set_back_at = occasion, None
-        for command in decided.commands:
-            outcome = await self._replica.propose(command)
-            if outcome.refusal is not None and outcome.refusal.code == "stale_term":
-                raise NoLeader(outcome.refusal.message)
-        if decided.commands:
+        self._postpone(decided.failures)
+        accepted = [await self._propose(command) for command in decided.commands]
+        if any(accepted) or self._postponed != facts.postponed:
             return 0.0
-        return (decided.wake_at - self._clock.now()).total_seconds()
+        wait_seconds = (decided.wake_at - self._clock.now()).total_seconds()
+        return RETRY_SECONDS if decided.commands else wait_seconds
+
+    async def _propose(self, command: AnyCommand) -> bool:
+        """Propose a command, or the parts of it that the cluster accepts; returns whether any was.
+
+        A refusal concerns this command only. Raises when nothing can be committed.
+        """
+        try:
+            outcome = await self._replica.propose(command)
+        except NeedsUpgrade as error:
+            rest = self._without_refused(command, error.message)
+            return rest is not None and await self._propose(rest)
+        if outcome.refusal is not None and outcome.refusal.code == "stale_term":
+            raise NoLeader(outcome.refusal.message)
+        return outcome.refusal is None
+
+    def _without_refused(self, command: AnyCommand, cause: str) -> AnyCommand | None:
+        """Return a batch without the decisions that need a higher level; None if nothing is left."""
+        field, level = _BATCH_FIELDS.get(type(command), ""), self._replica.state.level
+        parts = getattr(command, field, ())
+        known = tuple(part for part in parts if needed_level(part) <= level)
+        if isinstance(command, DecideTicks):
+            self._postpone({it.job_id: cause for it in command.jobs if needed_level(it) > level})
+        else:
+            kind = type(command).__name__
+            log.warning("could not decide %s: %s", kind, cause, extra={"action": "decide_failed"})
+        if not 0 < len(known) < len(parts):
+            return None
+        return msgspec.structs.replace(command, **{field: known})
+
+    def _postpone(self, causes: Mapping[str, str]) -> None:
+        """Leave these jobs out of the next plans. The health check reports them as overdue."""
+        if not causes:
+            return
+        if not self._postponed:
+            self._postponed_until = self._clock.monotonic() + POSTPONE_SECONDS
+        self._postponed |= frozenset(causes)
+        job_id, cause = next(iter(causes.items()))
+        job = self._replica.state.jobs.get(job_id)
+        more = f" and {len(causes) - 1} more" if len(causes) > 1 else ""
+        log.warning(
+            "could not decide the runs of job %s%s: %s",
+            job.name if job else job_id,
+            more,
+            cause,
+            extra={"action": "decide_failed"},
+        )
 
     def _facts(self, status: ReplicaStatus) -> PlannerInput:
         state, now = self._replica.state, self._clock.now()
@@ -135,6 +191,7 @@ class Dispatcher:
             passed_over=self._clock.passed_over,
             set_back_at=self._set_back_at,
             knows_time=self._clock.is_settled,
+            postponed=self._postponed,
         )
 
     def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:

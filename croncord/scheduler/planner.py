@@ -45,6 +45,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
     commands: tuple[AnyCommand, ...]
     wake_at: datetime
+    failures: dict[str, str] = {}
+    """Why a job's ticks cannot be computed, by job id."""
 
 
 def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> Plan:
@@ -64,6 +66,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         passed_over=facts.passed_over,
     )
     wakes = [facts.now + timedelta(seconds=limits.idle_seconds), waiting.wake_at]
+    failures: dict[str, str] = {}
     if facts.knows_time:
         due = decide_due(
             state,
@@ -72,11 +75,14 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             lateness=lateness,
             horizon=_horizon(state, placer, facts.now, limits),
             limit=limits.batch,
+            postponed=facts.postponed,
         )
         if due.jobs:
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
         wakes.append(due.wake_at)
-    return Plan(commands=tuple(commands), wake_at=min(at for at in wakes if at is not None))
+        failures = due.failures
+    wake_at = min(at for at in wakes if at is not None)
+    return Plan(commands=tuple(commands), wake_at=wake_at, failures=failures)
 
 
 def _horizon(

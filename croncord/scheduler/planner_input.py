@@ -53,6 +53,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """When it was noticed that the clock may have been set back; None when that was looked into."""
     knows_time: bool = True
     """False while it is not known whether the clock was set right or wrong: no tick is decided."""
+    postponed: frozenset[str] = frozenset()
+    """Ids of jobs whose ticks could not be decided a moment ago; they must not hold up the others."""
 
     @property
     def by(self) -> str:

@@ -1,11 +1,14 @@
 """Next ticks worked out anew, after the clock was set back behind those that were decided. Pure."""
 
+from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
 from croncord.domain.model import Job
 from croncord.domain.ticks import ticks_after
+from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.clock_apply import counts_wrong, is_ahead
 from croncord.state.clock_commands import NextTick, RescheduleJobs
@@ -20,7 +23,7 @@ def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> Reschedu
     if facts.set_back_at is None or state.level < 2:
         return None
     now = facts.now
-    ahead = [*islice((job for job in state.jobs.values() if is_ahead(job, now)), limit)]
+    ahead = tuple(islice(_next_ticks(state, now), limit))
     if not ahead and not counts_wrong(state, now):
         return None
     return RescheduleJobs(
@@ -28,8 +31,15 @@ def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> Reschedu
         by=facts.by,
         term=facts.term,
         noticed_at=facts.set_back_at,
-        jobs=tuple(_next_tick(state, job, now) for job in ahead),
+        jobs=ahead,
     )
+
+
+def _next_ticks(state: ClusterState, now: datetime) -> Iterator[NextTick]:
+    for job in state.jobs.values():
+        if is_ahead(job, now):
+            with suppress(ScheduleError):  # reported when it is due; the other jobs continue
+                yield _next_tick(state, job, now)
 
 
 def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:

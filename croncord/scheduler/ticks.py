@@ -17,6 +17,7 @@ from croncord.domain.model import Job
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 from croncord.domain.ticks import due_at, scheduled_values, tick_run_id, undecided_ticks
+from croncord.errors import ScheduleError
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
@@ -43,6 +44,8 @@ class DueDecisions(msgspec.Struct, frozen=True, kw_only=True):
 
     jobs: tuple[JobDecisions, ...]
     wake_at: datetime | None
+    failures: dict[str, str]
+    """Why a job's ticks cannot be computed, by job id."""
 
 
 def decide_due(
@@ -53,30 +56,38 @@ def decide_due(
     lateness: Lateness,
     horizon: timedelta,
     limit: int,
+    postponed: frozenset[str],
 ) -> DueDecisions:
-    """Decide the ticks up to `now + horizon` of at most `limit` jobs.
+    """Decide the ticks up to `now + horizon` of about `limit` jobs that are not `postponed`.
 
     A job that has runs in hand, or needs locks, waits for the tick's own instant, because its
     overlap policy must see what runs then.
     """
     now = lateness.now
-    due, left_out = state.due_jobs(now + horizon, limit)
+    due, left_out = state.due_jobs(now + horizon, limit + len(postponed))
     wakes: list[datetime] = []
     decided: list[JobDecisions] = []
+    failures: dict[str, str] = {}
     for job in due:
+        if job.id in postponed:
+            continue
         until = now + horizon
         if job.spec.locks or (job.spec.overlap != "allow" and state.runs_of_job(job.id)):
             until = now
             if job.next_due is not None and job.next_due > now:
                 wakes.append(job.next_due)
                 continue
-        decided.append(_Ticking(state, placer, locks, job, lateness).decide(until))
+        try:
+            decided.append(_Ticking(state, placer, locks, job, lateness).decide(until))
+        except ScheduleError as error:  # for instance a time zone that only other nodes know
+            failures[job.id] = error.message
     if left_out is not None and (decided or left_out > now + horizon):
         # Else the whole batch waits for its instant, and what was left out comes after it.
         wakes.append(left_out - horizon)
     return DueDecisions(
         jobs=tuple(decided),
         wake_at=min(wakes, default=None),
+        failures=failures,
     )
 
 

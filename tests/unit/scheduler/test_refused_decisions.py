@@ -1,0 +1,99 @@
+"""A decision that cannot be made or is refused does not hold up the others."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from datetime import timedelta
+
+import pytest
+from builders import NOON, node
+from waiting import eventually
+
+from croncord.clock import ManualClock
+from croncord.cluster_clock import ClusterClock
+from croncord.domain.model import JobSpec, Parameter
+from croncord.node.node_reports import NodeReports
+from croncord.raft.solo import SoloReplica
+from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
+from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.service.cluster import backlog
+from croncord.state.apply import apply
+from croncord.state.commands import AssignRuns, PutJob, PutNode, TriggerRun
+from croncord.state.level_apply import NeedsUpgrade
+
+HOURLY = "0 * * * *"
+NEEDS_LEVEL_2 = {"parameters": (Parameter(name="MODE", by_schedule={HOURLY: "full"}),)}
+UNKNOWN_ZONE = {"timezone": "Mars/Olympus"}
+
+
+def add_job(replica, name, due=NOON, **fields):
+    """Store a job without the checks, as a node with other code or zone data could have."""
+    spec = JobSpec(name=name, script="true", schedule=(HOURLY,), **fields)
+    assert (
+        apply(replica.state, PutJob(at=NOON, job_id=name, spec=spec, next_due=due)).refusal is None
+    )
+
+
+@asynccontextmanager
+async def leading(replica, clock):
+    await replica.start()
+    await replica.propose(PutNode(at=NOON, node=node("n1")))
+    cluster_clock = ClusterClock(clock)
+    cluster_clock.compare(())
+    dispatcher = Dispatcher(
+        name="n1",
+        replica=replica,
+        clock=cluster_clock,
+        node_reports=NodeReports(cluster_clock),
+        limits=PlannerTimeouts(batch=2),
+    )
+    deciding = asyncio.create_task(dispatcher.run())
+    try:
+        yield dispatcher
+    finally:
+        deciding.cancel()
+        await asyncio.wait([deciding])
+        await replica.stop()
+
+
+@pytest.mark.parametrize("fault", [NEEDS_LEVEL_2, UNKNOWN_ZONE], ids=["level", "zone"])
+@pytest.mark.parametrize("faulty", [1, 5], ids=["in the same batch", "more than a batch"])
+async def test_jobs_that_cannot_be_decided_do_not_hold_up_the_others(fault, faulty, caplog):
+    replica = SoloReplica("n1")
+    for number in range(faulty):
+        add_job(replica, f"faulty-{number}", **fault)
+    add_job(replica, "plain")
+    async with leading(replica, ManualClock(NOON)):
+        await eventually(lambda: replica.state.runs_of_job("plain"), "the plain job's run")
+    assert [run.job for run in replica.state.open_runs.values()] == ["plain"]
+    assert "could not decide the runs of job faulty-0" in caplog.text
+    overdue = backlog(replica.state, NOON + timedelta(minutes=1))
+    assert [job.undecided for job in overdue] == [1] * faulty
+
+
+async def test_a_postponed_job_is_decided_once_the_cluster_accepts_it(caplog):
+    replica, clock = SoloReplica("n1"), ManualClock(NOON)
+    add_job(replica, "newer", **NEEDS_LEVEL_2)
+    async with leading(replica, clock) as dispatcher:
+        await eventually(lambda: "could not decide" in caplog.text, "the refusal")
+        replica.state.level = 2
+        await clock.advance(POSTPONE_SECONDS)
+        dispatcher.report_arrived()
+        (run,) = await eventually(lambda: replica.state.runs_of_job("newer"), "its run")
+    assert run.environment == {"MODE": "full"}
+
+
+class RefusingAssignments(SoloReplica):
+    async def propose(self, command, **options):
+        if isinstance(command, AssignRuns):
+            raise NeedsUpgrade("This needs a newer release")
+        return await super().propose(command, **options)
+
+
+async def test_a_refused_command_does_not_hold_up_the_commands_after_it():
+    replica = RefusingAssignments("n1")
+    add_job(replica, "manual", due=None)
+    apply(replica.state, TriggerRun(at=NOON, job_id="manual", run_id="queued"))
+    add_job(replica, "plain")
+    async with leading(replica, ManualClock(NOON)):
+        await eventually(lambda: replica.state.runs_of_job("plain"), "the scheduled run")
+    assert replica.state.open_runs["queued"].node is None
