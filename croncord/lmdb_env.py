@@ -30,6 +30,8 @@ _READER_BYTES: Final = 64
 _BUSY_SECONDS: Final = 10.0
 _BROKEN: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
 _NO_ROOM: Final = {errno.ENOSPC, errno.EDQUOT}
+_NO_ACCESS: Final = {errno.EACCES, errno.EPERM, errno.EROFS}
+_NO_RESOURCE: Final = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOLCK}
 
 
 class Environment:
@@ -190,19 +192,28 @@ def is_damage(error: BaseException) -> bool:
 
 def is_full(error: BaseException) -> bool:
     """Whether the disk has no room left, or not for this user."""
-    code = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
-    return code in _NO_ROOM
+    return _code(error) in _NO_ROOM
+
+
+def is_shortage(error: BaseException) -> bool:
+    """Whether the process lacks a resource or a permission, which says nothing about the file."""
+    if isinstance(error, (MemoryError, lmdb.ReadersFullError)):
+        return True
+    return _code(error) in _NO_ROOM | _NO_ACCESS | _NO_RESOURCE
+
+
+def _code(error: BaseException) -> int | None:
+    return error.errno if isinstance(error, OSError) else getattr(error, "code", None)
 
 
 def next_step(error: Exception, path: Path) -> str:
     """Return what a person can do about an error that is no damage."""
-    code = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
     if isinstance(error, (lmdb.MemoryError, lmdb.MapFullError)):
         return (
             "Address space is limited for this program: raise `ulimit -v`, or LimitAS= in its unit."
         )
     if is_full(error):
         return f"Make room on the disk of {path}."
-    if code in {errno.EACCES, errno.EPERM, errno.EROFS} or isinstance(error, lmdb.ReadonlyError):
+    if _code(error) in _NO_ACCESS or isinstance(error, lmdb.ReadonlyError):
         return f"Let the user that this node runs as write to {path}; look at its owner: ls -ld."
     return f"Look at the disk of {path}: `dmesg` tells what it refused."

@@ -5,8 +5,12 @@ printed, one line each:
 
     output KEY     what is stored of that output is damaged (hexadecimal)
     sound          the last line: all was read, and besides those outputs nothing is wrong
+    damaged        the last line: the file itself is broken
 
-Without the last line the file itself is broken. WHAT is `structure`, which follows every page that
+A crash also means a broken file. Any other end without a last line means that the check could not be
+made, for instance for lack of memory or descriptors.
+
+WHAT is `structure`, which follows every page that
 holds keys and looks at the end of every value, or `content`, which decompresses every output of a
 day and compares it with its row, at most at `BYTES_PER_SECOND`.
 """
@@ -18,6 +22,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from croncord.lmdb_env import is_shortage
 from croncord.logs.block_table import after_block, blocks_from
 from croncord.logs.blocks import DamagedError, decode_block, decode_header
 from croncord.logs.days import BLOCKS
@@ -31,12 +36,12 @@ from croncord.logs.disk import (
     unpack_inline,
 )
 from croncord.logs.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
+from croncord.logs.soundness import DAMAGED, SOUND
 from croncord.logs.store import Store
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Compressed bytes that a scrub reads: what it takes from a disk, and about 5 % of a core."""
 INDEX_TABLES: Final = (JOURNAL, ROWS, UNSEALED, SETTINGS)
-SOUND: Final = "sound"
 OUTPUT: Final = "output"
 
 _ROWS_AT_ONCE = 500
@@ -47,11 +52,16 @@ def main(arguments: list[str]) -> int:
     """Do what the command line says; returns the exit status."""
     what, root, *rest = arguments
     os.nice(_NICE)
-    if what == "structure":
-        check_structure(Path(root))
-    else:
-        for raw_key in check_content(Path(root), rest[0]):
-            print(OUTPUT, raw_key.hex(), flush=True)  # noqa: T201 - this is a program
+    try:
+        if what == "structure":
+            check_structure(Path(root))
+        else:
+            for raw_key in check_content(Path(root), rest[0]):
+                print(OUTPUT, raw_key.hex(), flush=True)  # noqa: T201 - this is a program
+    except Exception as error:  # a broken page can raise anything
+        if not is_shortage(error.__cause__ or error):
+            print(DAMAGED, flush=True)  # noqa: T201 - this is a program
+        raise
     print(SOUND, flush=True)  # noqa: T201 - this is a program
     return 0
 
@@ -74,10 +84,13 @@ def check_structure(path: Path) -> None:
 def check_content(root: Path, day: str) -> Iterator[bytes]:
     """Yield the keys of the outputs of a day that are damaged; `all` inlined ones included."""
     index = Store(root / "index", INDEX_TABLES, read_only=True)
-    blocks = Store(root / day, [BLOCKS], read_only=True) if (root / day).is_dir() else None
+    blocks = None
     pace = _Pace()
     first = day_start(day)
     while rows := _rows(index, first, day):
+        # After the rows are read: blocks are committed first, so the day of these rows exists by now.
+        if blocks is None and (root / day).is_dir():
+            blocks = Store(root / day, [BLOCKS], read_only=True)
         for raw_key, value in rows:
             if not _is_sound(blocks, raw_key, value, pace) and _row(index, raw_key) == value:
                 yield raw_key

@@ -3,13 +3,16 @@
 A day that is over is dropped by removing its directory: LMDB files never shrink, directories do.
 A day whose file is damaged is set aside, and what it held is asked for from other nodes. What was set
 aside before stays: only a person deletes it.
+
+A day can be removed and created again under the same name. Its generation counts the removals, so
+that damage found in one file never sets aside the file that replaced it.
 """
 
 import logging
 import shutil
 import threading
-from collections import OrderedDict
-from collections.abc import Iterator
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
@@ -17,7 +20,7 @@ from typing import Final
 
 from croncord.logs.blocks import DAMAGED_HINT, DamagedError, DamagedFileError
 from croncord.logs.keys import is_day
-from croncord.logs.soundness import is_short, is_sound
+from croncord.logs.soundness import is_damaged, is_short
 from croncord.logs.store import Store
 
 BLOCKS: Final = "blocks"
@@ -40,6 +43,9 @@ class Days:
         self._lock = threading.Lock()
         self._stores: OrderedDict[str, Store] = OrderedDict()
         self._users: dict[Store, int] = {}
+        self._generations: Counter[str] = Counter()
+        self.on_loss: Callable[[], object] = lambda: None
+        """Called, in any thread, when a day was set aside or its directory has disappeared."""
         for left in root.glob(f"{_DROPPED}*"):
             shutil.rmtree(left, ignore_errors=True)
 
@@ -53,15 +59,12 @@ class Days:
 
         Raises DamagedError when its file is damaged; it has been set aside then.
         """
-        if not (self._root / name).is_dir():
-            with self._lock:
-                is_open = name in self._stores
-            if is_open:
-                self.set_aside(name)  # somebody removed it under our hands
+        with self._lock:
+            loan = self._borrow(name) if self._is_on_disk(name) else None
+        if loan is None:
             yield None
-            return
-        with self.created(name) as store:
-            yield store
+        else:
+            yield from self._lend(name, *loan)
 
     @contextmanager
     def created(self, name: str) -> Iterator[Store]:
@@ -69,30 +72,40 @@ class Days:
 
         Raises as `existing` does.
         """
+        with self._lock:
+            loan = self._borrow(name)
+        yield from self._lend(name, *loan)
+
+    def _lend(self, name: str, store: Store, generation: int) -> Iterator[Store]:
         try:
-            store = self._borrow(name)
-            try:
-                yield store
-            finally:
-                self._give_back(store)
+            yield store
         except DamagedError as error:
             if error.is_file:
-                _log.exception("%s is set aside", name)
-                self.set_aside(name)
+                self.set_aside(name, generation, error.message)
             raise
+        finally:
+            self._give_back(store)
 
-    def _borrow(self, name: str) -> Store:
-        with self._lock:
-            store = self._stores.get(name)
-            if store is None:
-                path = self._root / name
-                if path.is_dir() and is_short(path) and not is_sound(path):
-                    raise DamagedFileError(f"{path} is damaged", hint=DAMAGED_HINT)
-                store = Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
-                self._stores[name] = store
-            self._stores.move_to_end(name)
-            self._users[store] = self._users.get(store, 0) + 1
-            return store
+    def _is_on_disk(self, name: str) -> bool:
+        """Whether a day has a directory; an open one without it is closed. Needs the lock."""
+        if (self._root / name).is_dir():
+            return True
+        if name in self._stores:
+            self._set_aside(name, "its directory has disappeared")
+        return False
+
+    def _borrow(self, name: str) -> tuple[Store, int]:
+        """Return a day's environment, opened if need be, and its generation. Needs the lock."""
+        store = self._stores.get(name)
+        if store is None:
+            try:
+                store = self._stores[name] = _open(self._root / name)
+            except DamagedFileError as error:
+                self._set_aside(name, error.message)
+                raise
+        self._stores.move_to_end(name)
+        self._users[store] = self._users.get(store, 0) + 1
+        return store, self._generations[name]
 
     def _give_back(self, store: Store) -> None:
         with self._lock:
@@ -105,41 +118,65 @@ class Days:
             for name in idle[: max(0, len(self._stores) - self._open_max)]:
                 self._stores.pop(name).close()
 
-    def set_aside(self, name: str) -> None:
-        """Go on without a day whose file is damaged; the file is kept under another name."""
+    def generation(self, name: str) -> int | None:
+        """Return the generation of a day that is completely created; None when the disk has none."""
+        with self._lock:
+            return self._generations[name] if self._is_on_disk(name) else None
+
+    def set_aside(self, name: str, generation: int, cause: str) -> None:
+        """Continue without a damaged day, unless that generation is already gone.
+
+        The file is kept under another name.
+        """
+        with self._lock:
+            if generation == self._generations[name]:
+                self._set_aside(name, cause)
+
+    def _set_aside(self, name: str, cause: str) -> None:
+        _log.error("%s is set aside: %s", name, cause)
         self._remove(name, name_aside(self._root / name))
+        self.on_loss()
 
     def drop(self, name: str) -> None:
         """Forget a day: its room is free again when this returns."""
         path = self._root / f"{_DROPPED}{name}"
         shutil.rmtree(path, ignore_errors=True)
-        self._remove(name, path)
+        with self._lock:
+            self._remove(name, path)
         shutil.rmtree(path, ignore_errors=True)
 
     def _remove(self, name: str, target: Path) -> None:
-        with self._lock:
-            store = self._stores.pop(name, None)
-            if store is not None and store not in self._users:
-                store.close()
-            source = self._root / name
-            if source.is_dir():
-                source.rename(target)
+        """Close a day and rename its directory. Needs the lock."""
+        self._generations[name] += 1
+        store = self._stores.pop(name, None)
+        if store is not None and store not in self._users:
+            store.close()
+        source = self._root / name
+        if source.is_dir():
+            source.rename(target)
 
     def disk_bytes(self) -> dict[str, int]:
         """Bytes that each day takes on disk, oldest first."""
         return {name: disk_bytes(self._root / name) for name in self.names()}
 
     def free_dead_readers(self) -> None:
-        """Give back the reader slots of processes that were killed."""
+        """Give back the reader slots of processes that were killed; notices removed days too."""
         with self._lock:
-            for store in self._stores.values():
-                store.free_dead_readers()
+            for name, store in list(self._stores.items()):
+                if self._is_on_disk(name):
+                    store.free_dead_readers()
 
     def close(self) -> None:
         """Close all. Nothing may be lent."""
         with self._lock:
             while self._stores:
                 self._stores.popitem()[1].close()
+
+
+def _open(path: Path) -> Store:
+    if path.is_dir() and is_short(path) and is_damaged(path):
+        raise DamagedFileError(f"{path} is damaged", hint=DAMAGED_HINT)
+    return Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
 
 
 def name_aside(path: Path) -> Path:

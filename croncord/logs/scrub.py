@@ -2,20 +2,22 @@
 
 The reading is done in a process of its own, one day at a time, newest first; see
 `croncord.logs.check`. Damaged outputs are noted, which makes them be fetched again; a day whose file
-is broken is set aside.
+is broken is set aside. A day that is lost between two passes starts the next one at once.
 """
 
 import asyncio
 import logging
-import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from croncord.errors import StoreError
-from croncord.logs.check import OUTPUT, SOUND
+from croncord.logs.check import OUTPUT
 from croncord.logs.keys import day_of, day_start, unpack
 from croncord.logs.local import LocalLogs
+from croncord.logs.soundness import CHECK, shows_damage
 
 FIRST_PAUSE_SECONDS: Final = 5.0
 """After the start, which has enough to do."""
@@ -42,32 +44,44 @@ class Scrub:
 
     async def run(self) -> None:
         """Scrub for ever; cancel to stop."""
-        await asyncio.sleep(self._first_pause_seconds)
-        while True:
-            try:
-                await self.scrub()
-            except StoreError as error:
-                # Nothing is known to be wrong; the next pass looks again.
-                _log.warning("the scrub broke off: %s", error)
-            await asyncio.sleep(self._pause_seconds)
+        days, lost = self._local.disk.days, asyncio.Event()
+        days.on_loss = partial(asyncio.get_running_loop().call_soon_threadsafe, lost.set)
+        try:
+            await asyncio.sleep(self._first_pause_seconds)
+            while True:
+                lost.clear()
+                try:
+                    await self.scrub()
+                except (StoreError, OSError) as error:
+                    # Nothing is known to be wrong; the next pass looks again.
+                    _log.warning("the scrub broke off: %s", error)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self._pause_seconds):
+                        await lost.wait()
+        finally:
+            days.on_loss = lambda: None
 
     async def scrub(self) -> None:
-        """Read everything once. Raises StoreError when the index cannot be read."""
-        if await self._read_through("structure", str(self._local.disk.root / _INDEX)) is None:
+        """Read everything once. Raises StoreError when the index cannot be read, and OSError."""
+        root = self._local.disk.root
+        if await _read_through("structure", root / _INDEX) is None:
             _log.error("the index of outputs is damaged: restart this node to have it rebuilt")
             return
         for day in await self._days():
-            found = await self._read_through("content", str(self._local.disk.root), day)
-            if found is None and await self._is_broken(day):
-                _log.error("%s cannot be read: it is set aside", day)
-                await self._local.in_thread(partial(self._local.disk.days.set_aside, day))
-                found = await self._read_through("content", str(self._local.disk.root), day)
-            for raw_key in found or ():
-                self._local.note_damage(unpack(raw_key))
+            found = await _read_through("content", root, day)
+            if found is None:
+                await self._set_aside_if_broken(day)
+                found = await _read_through("content", root, day)
+            for key in map(unpack, found or ()):
+                if self._local.row(key) is not None:  # else retention deleted it meanwhile
+                    self._local.note_damage(key)
 
-    async def _is_broken(self, day: str) -> bool:
-        path = self._local.disk.root / day
-        return path.is_dir() and await self._read_through("structure", str(path)) is None
+    async def _set_aside_if_broken(self, day: str) -> None:
+        disk = self._local.disk
+        generation = await self._local.in_thread(partial(disk.days.generation, day))
+        if generation is not None and await _read_through("structure", disk.root / day) is None:
+            cause = "the scrub cannot read it"
+            await self._local.in_thread(partial(disk.days.set_aside, day, generation, cause))
 
     async def _days(self) -> list[str]:
         """Days that the index knows or the disk has, newest first."""
@@ -80,27 +94,20 @@ class Scrub:
             first = day_start(day, days_later=1)
         return sorted(days, reverse=True)
 
-    async def _read_through(self, *arguments: str) -> list[bytes] | None:
-        """Return the keys of damaged outputs; None when the reader did not get through."""
-        process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            "-m",
-            "croncord.logs.check",
-            *arguments,
-            stdin=DEVNULL,
-            stdout=PIPE,
-            stderr=PIPE,
-        )
-        try:
-            output, complaint = await process.communicate()
-        finally:
-            _end(process)
-        lines = output.decode().splitlines()
-        if lines[-1:] != [SOUND]:
-            _log.error("checking %s failed: %s", arguments, complaint.decode()[-500:])
-            return None
-        words = [line.split() for line in lines]
-        return [bytes.fromhex(key) for kind, *rest in words if kind == OUTPUT for key in rest]
+
+async def _read_through(what: str, path: Path, *day: str) -> list[bytes] | None:
+    """Return the keys of the outputs that were found damaged; None when a file itself is."""
+    process = await asyncio.create_subprocess_exec(
+        *CHECK, what, path, *day, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+    )
+    try:
+        stdout, stderr = (data.decode(errors="replace") for data in await process.communicate())
+    finally:
+        _end(process)
+    if shows_damage(path.joinpath(*day), await process.wait(), stdout, stderr):
+        return None
+    words = [line.split() for line in stdout.splitlines()]
+    return [bytes.fromhex(key) for kind, *rest in words if kind == OUTPUT for key in rest]
 
 
 def _end(process: Process) -> None:

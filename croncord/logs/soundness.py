@@ -4,6 +4,7 @@ A page beyond the end of the file, or one that is broken, can kill the program t
 """
 
 import logging
+import signal
 import struct
 import subprocess
 import sys
@@ -13,7 +14,12 @@ from typing import Final
 PATIENCE_SECONDS: Final = 30.0
 """A check that takes longer is broken off and the file used: the scrub looks again later."""
 DATA_FILE: Final = "data.mdb"
+CHECK: Final = (sys.executable, "-m", "croncord.logs.check")
+SOUND: Final = "sound"
+DAMAGED: Final = "damaged"
+"""The last line that `CHECK` prints is one of these two, if it reaches a verdict."""
 
+_CRASHES = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT, -signal.SIGFPE})
 _PAGE_SIZE = struct.Struct("=40xI")
 _META = struct.Struct("=136xQQ")
 """Last page and transaction of a meta page, as LMDB 0.9 lays it out on 64-bit machines."""
@@ -23,7 +29,7 @@ _log = logging.getLogger(__name__)
 def is_short(path: Path) -> bool:
     """Whether the file of an environment ends before its last page, or is gone.
 
-    A page that was never written makes a sound file look so too; `is_sound` tells.
+    A page that was never written makes a sound file look so too; `is_damaged` decides.
     """
     file = path / DATA_FILE
     try:
@@ -42,17 +48,28 @@ def is_short(path: Path) -> bool:
         return True
 
 
-def is_sound(path: Path) -> bool:
-    """Whether all pages of an environment can be followed; looked up in another process."""
-    command = [sys.executable, "-m", "croncord.logs.check", "structure", str(path)]
+def is_damaged(path: Path) -> bool:
+    """Whether another process, following all pages of an environment, finds it damaged."""
+    command = [*CHECK, "structure", str(path)]
     try:
         result = subprocess.run(  # noqa: S603 - our own program, no shell
             command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
         )
-    except subprocess.TimeoutExpired:
-        _log.warning("checking %s takes too long; it is used as it is", path)
+    except (subprocess.TimeoutExpired, OSError) as error:
+        _log.warning("%s could not be checked and is used as it is: %s", path, error)
+        return False
+    return shows_damage(path, result.returncode, result.stdout, result.stderr)
+
+
+def shows_damage(path: Path, status: int, stdout: str, stderr: str) -> bool:
+    """Whether a finished check found the file damaged or crashed on it.
+
+    A check that could not start, ran out of a resource or was stopped says nothing about the file.
+    """
+    verdict = stdout.splitlines()[-1:]
+    if verdict == [DAMAGED] or status in _CRASHES:
+        _log.error("%s is damaged (%d): %s", path, status, stderr[-500:])
         return True
-    if result.stdout.splitlines()[-1:] == ["sound"]:
-        return True
-    _log.error("%s is damaged (%d): %s", path, result.returncode, result.stderr[-500:])
+    if verdict != [SOUND]:
+        _log.warning("%s could not be checked (%d): %s", path, status, stderr[-500:])
     return False

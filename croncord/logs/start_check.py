@@ -11,7 +11,7 @@ from typing import Final
 from croncord.errors import StoreError
 from croncord.logs.days import name_aside
 from croncord.logs.keys import is_day
-from croncord.logs.soundness import is_short, is_sound
+from croncord.logs.soundness import is_damaged, is_short
 
 NEWEST_DAYS: Final = 2
 """So many days are checked before the start, the others by the scrub."""
@@ -41,7 +41,7 @@ def check_before_open(root: Path) -> None:
         days = sorted(path for path in root.iterdir() if is_day(path.name))
         to_check = [index, *days[-NEWEST_DAYS:]]
     for path in to_check:
-        if path.is_dir() and not is_sound(path):
+        if path.is_dir() and is_damaged(path):
             set_aside(path)
 
 
@@ -50,7 +50,7 @@ def set_aside_if_cut_short(path: Path) -> None:
 
     Blocks. Raises StoreError when even that is refused.
     """
-    if path.is_dir() and is_short(path) and not is_sound(path):
+    if path.is_dir() and is_short(path) and is_damaged(path):
         set_aside(path)
 
 

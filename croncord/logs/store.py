@@ -111,10 +111,12 @@ class Store:
         seen = self._size_seen  # first: another thread may see it grow meanwhile
         try:
             size = self._file_size()
-        except OSError as error:
+        except FileNotFoundError as error:
             raise DamagedFileError(
                 f"{self.path} is damaged: {error}", hint=_DAMAGED_HINT
             ) from error
+        except OSError as error:
+            raise _explained(error, self.path) from error
         if size < seen:
             raise DamagedFileError(
                 f"{self.path} is damaged: it was cut from {seen} to {size} bytes",

@@ -10,7 +10,7 @@ from croncord.frames import decode_frames
 from croncord.logs.block_table import blocks_from, put_block
 from croncord.logs.keys import day_of, pack, pack_row, unpack_row
 from croncord.logs.scrub import Scrub
-from croncord.logs.soundness import is_short, is_sound
+from croncord.logs.soundness import is_damaged, is_short
 from croncord.logs.store import Store
 
 KEY = a_key()
@@ -149,7 +149,7 @@ async def test_a_file_cut_short_kills_nobody_and_the_rest_is_kept(tmp_path, was_
     if was_killed:
         (tmp_path / "in-use").touch()
     assert is_short(tmp_path / DAY)
-    assert not is_sound(tmp_path / DAY)
+    assert is_damaged(tmp_path / DAY)
     async with store_at(tmp_path) as store:
         with pytest.raises(StoreError):
             await text(store, KEY)
