@@ -140,7 +140,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         verbs,
         "status",
         connected(show_status),
-        "say how the cluster is; exit status 3 when it has no leader",
+        "show the cluster's health; exit status 1 when runs are overdue or logs are missing, "
+        "3 without a leader",
         example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
     for name, (about, _) in _CHANGES.items():
@@ -155,10 +156,10 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 async def show_status(client: Client, args: argparse.Namespace) -> int:
     """Print one sentence, then the figures and the machines."""
     cluster = await client.get(path_of("cluster"))
+    health = health_of(cluster)
     if args.json:
         say_json(cluster)
     else:
-        health = health_of(cluster)
         say_sentence(health)
         say_checks(health.troubles, advise=False)
         say(quorum_words(cluster))
@@ -175,7 +176,9 @@ async def show_status(client: Client, args: argparse.Namespace) -> int:
         say_catch_up(cluster.get("catch_up", []))
         say()
         _say_some_nodes(cluster)
-    return 0 if has_leader(cluster) else NoLeader.exit_code
+    if not has_leader(cluster):
+        return NoLeader.exit_code
+    return 1 if health.is_losing_work else 0
 
 
 def _say_some_nodes(cluster: Mapping[str, Any]) -> None:

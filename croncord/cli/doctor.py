@@ -36,7 +36,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         nouns,
         "doctor",
         _examine,
-        "check ports, quorum, clocks, versions and disks; exit status 1 when something is bad",
+        "check ports, quorum, clocks, versions, disks, overdue runs and missing logs; "
+        "exit status 1 when something is bad",
         example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
 

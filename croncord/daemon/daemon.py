@@ -188,8 +188,7 @@ class Daemon(BackgroundParts):
         self._renewal.keep_new(self._tls)
         await self._open_stores()
         await self._join_group()
-        self._keep_outputs()
-        self._start_machines()
+        self._start_machines(self._keep_outputs())
         await self._open_doors()
         self.liveness.serving(self._services.cluster.in_a_line)
         self._in_background("introduction", self._introduce(), endless=False)
@@ -258,7 +257,7 @@ class Daemon(BackgroundParts):
         await self._ledger.flush()
         await self._audit.flush()
 
-    def _keep_outputs(self) -> None:
+    def _keep_outputs(self) -> OutputParts:
         outputs = OutputParts(
             name=self._settings.name,
             replica=self._replica,
@@ -278,8 +277,9 @@ class Daemon(BackgroundParts):
             self._audit, self._peers, clock=self._ages, addresses=self._other_addresses
         )
         self._in_background("audit-fill", audit_filler.run())
+        return outputs
 
-    def _start_machines(self) -> None:
+    def _start_machines(self, outputs: OutputParts) -> None:
         settings, clock, replica = self._settings, self._clock, self._replica
         clock_watch = ClockWatch(
             name=settings.name, replica=replica, clock=clock, book=self._book, ask=self._peers.clock
@@ -316,7 +316,7 @@ class Daemon(BackgroundParts):
             groups=groups,
             progress=runner.progress,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
-            checks=disk_check.look,
+            checks=lambda: (*disk_check.look(), *outputs.health.checks()),
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )

@@ -7,6 +7,7 @@ from croncord.clock import Clock
 from croncord.errors import CronCordError
 from croncord.logs.copies import CopyKeeper
 from croncord.logs.durability import Confirming
+from croncord.logs.health import LogHealth
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_fill import LedgerFiller
 from croncord.logs.log_store import LogStore
@@ -72,6 +73,9 @@ class OutputParts:
         )
         self._taken_back = TakenBackRows(ledger, clock, replica)
         self._scrub = Scrub(local)
+        self.health = LogHealth(
+            local=local, ledger=ledger, clock=clock, missing=lambda: self._replicator.missing
+        )
         self._stop_keeping: Callable[[], None] = lambda: None
         self._local = local
 

@@ -18,6 +18,7 @@ CLOCK_LIMIT_MS = 5000
 DISK_WARNING_PERCENT = 85
 DISK_LIMIT_PERCENT = 95
 _NAMED = 3
+_WORK_CHECKS = frozenset({"ticks", "runs", "logs"})
 LAG_ENTRIES = 1000
 LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
@@ -53,6 +54,11 @@ class Health(msgspec.Struct, frozen=True):
         """What wants attention, the worst first."""
         found = [check for check in self.checks if check.verdict != "ok"]
         return sorted(found, key=lambda check: check.verdict != "bad")
+
+    @property
+    def is_losing_work(self) -> bool:
+        """Whether runs are overdue or logs are missing, unlike a fault that the cluster absorbs."""
+        return any(it.verdict == "bad" and it.check in _WORK_CHECKS for it in self.checks)
 
 
 def judge(cluster: Mapping[str, Any]) -> Health:
@@ -343,15 +349,15 @@ def _ticks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     if not late or not has_leader(cluster):
         return
     since = min(job["oldest"] for job in late)
-    told = (
-        f"ticks of {_count(len(late), 'job')} were due and are not decided, the oldest since "
+    message = (
+        f"scheduled runs of {_count(len(late), 'job')} are overdue, the oldest since "
         f"{_clock_time(since)}"
     )
     advice = (
         "After an outage they are caught up within seconds. If not, look at the leader's log, "
         "processor and disk."
     )
-    yield HealthCheck("ticks", "warning", told, advice)
+    yield HealthCheck("ticks", "bad", message, advice)
 
 
 def _stranded(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
@@ -363,7 +369,7 @@ def _stranded(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
         f"{first['job']} waits for a node since {_clock_time(first['due_at'])}: {first['reason']}"
     )
     told += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
-    yield HealthCheck("runs", "warning", told, f"croncord job why {first['job']}")
+    yield HealthCheck("runs", "bad", told, f"croncord job why {first['job']}")
 
 
 def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:

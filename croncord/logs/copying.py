@@ -22,6 +22,8 @@ PAUSE_SECONDS_MAX: Final = 10.0
 AGREED_SECONDS: Final = 1.0
 NOT_BEGUN_SECONDS: Final = 1.0
 """A run that waits for its turn on a busy node has no output yet; its end is told anyhow."""
+ROUNDS_UNTIL_MISSING: Final = 5
+"""Failed rounds, three to six seconds, in which the sources have time to complete their own copies."""
 
 _log = logging.getLogger(__name__)
 
@@ -56,12 +58,15 @@ class Copying:
         self._failures = 0
         self._is_stuck = False
         """Whether taking more ended without a byte: this copy may have gone another way."""
+        self.is_missing = False
+        """Whether the run has ended and no source that answers has its complete output."""
 
     def change(self, wish: Wish) -> None:
         """Go on with another wish, at once when it waits between two rounds."""
         if wish != self.wish:
             self.wish = wish
             self._failures = 0
+            self.is_missing = False
             self._changed.set()
 
     async def run(self, limits: dict[bool, asyncio.Semaphore], pause_seconds: float) -> None:
@@ -75,6 +80,8 @@ class Copying:
                     async with limit:
                         if await self._round():
                             return
+                        if self._failures >= ROUNDS_UNTIL_MISSING:
+                            await self._note_if_missing()
                 longest = min(pause_seconds * 2**self._failures, PAUSE_SECONDS_MAX)
                 held = self._local.status(self.key)
                 if self.wish.closed is None and (held is None or held.size == 0):
@@ -112,6 +119,22 @@ class Copying:
                 if is_whole:
                     return True
         return wish == self.wish and wish.closed is not None and not wish.closed.sha256
+
+    async def _note_if_missing(self) -> None:
+        """Find out whether the sources lack the output, or only this node cannot take it."""
+        closed = self.wish.closed
+        is_missing = closed is not None and not await self._has_source(closed)
+        if is_missing and not self.is_missing:
+            _log.error("the log of run %s is missing on all reachable nodes", self.key.run_id)
+        self.is_missing = is_missing
+
+    async def _has_source(self, closed: LogInfo) -> bool:
+        for address in filter(None, map(self._reach.address_of, self.wish.sources)):
+            with suppress(CronCordError):  # an unreachable node is no source
+                there = await self._reach.peers.log_status(address, self.key)
+                if there is not None and there.complete and is_same_output(there.info, closed):
+                    return True
+        return False
 
     def _is_whole(self, wish: Wish) -> bool:
         status = self._local.status(self.key)

@@ -126,6 +126,11 @@ class Replicator:
         """What is being copied and not whole yet."""
         return frozenset(self._copying) | self._beginnings.watched | self._bundles.wanted
 
+    @property
+    def missing(self) -> list[LogKey]:
+        """Outputs of ended runs that neither this node nor any reachable source has complete."""
+        return [key for key, (copying, _) in self._copying.items() if copying.is_missing]
+
     async def stop(self) -> None:
         """Stop all copying."""
         await self._beginnings.stop()

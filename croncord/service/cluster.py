@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Literal
 
 from croncord import __version__
@@ -13,7 +13,7 @@ from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
 from croncord.domain.ticks import undecided_ticks
-from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound
+from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
 from croncord.peer_status import PeerAnswer, PeerStatus
 from croncord.ports import Peers
 from croncord.service.caller import Caller
@@ -69,10 +69,10 @@ def _behind(job: Job, now: datetime, waiting: int) -> CatchUp:
     ticks: list[datetime] = []
     late = now - timedelta(seconds=LATE_SECONDS)
     if job.next_due is not None and job.next_due < late:
-        for tick in islice(undecided_ticks(job), _TICKS_MAX):
-            if tick >= late:
-                break
-            ticks.append(tick)
+        try:
+            ticks = [*takewhile(lambda tick: tick < late, islice(undecided_ticks(job), _TICKS_MAX))]
+        except ScheduleError:  # this node cannot compute the later ones; the first is committed
+            ticks = [job.next_due]
     return CatchUp(
         job=job.name,
         job_id=job.id,
@@ -134,7 +134,7 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     troubled_jobs: list[TroubledJob]
     """Those of the last 24 hours that have not succeeded since, a hundred at most."""
     stranded_runs: list[StrandedRun]
-    """Runs that should have started and that no node can take, a hundred at most."""
+    """Overdue runs that no node can take or that their node does not start, a hundred at most."""
     nodes: list[NodeView]
     version: str
     level: LevelView

@@ -37,14 +37,14 @@ def waits_for(
         return _told(run, f"waits for {approver(run)} to approve it", rule="approver")
     if run.node is not None:
         text = f"waits for {run.node} to start it at {when(run.due_at)}"
-        return _held_up(state, run) or _told(run, text, node=run.node)
+        return held_up(state, run) or _told(run, text, node=run.node)
     if run.is_later:
         return _told(run, f"waits until {when(run.due_at)}{_then(state, run)}")
     if run.due_at > now:
         rule = "misfire.per_minute" if run.trigger is Trigger.CATCH_UP else "jitter_seconds"
         rule = "retries" if run.attempts else rule
         return _told(run, f"waits until {when(run.due_at)}", rule=rule)
-    found = _held_up(state, run) or _node(state, run, leader, node_reports)
+    found = held_up(state, run) or _node(state, run, leader, node_reports)
     return found or _told(run, "waits for the leader to give it to a node")
 
 
@@ -60,7 +60,7 @@ def _then(state: ClusterState, run: Run) -> str:
     return ""
 
 
-def _held_up(state: ClusterState, run: Run) -> Step | None:
+def held_up(state: ClusterState, run: Run) -> Step | None:
     """Tell which other run it waits for; a run that has its node waits for one that was taken for lost."""
     job = state.job_version(run.job_id, run.job_version)
     return None if job is None else _turn(state, run, job) or _lock(state, run)

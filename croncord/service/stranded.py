@@ -1,18 +1,20 @@
-"""Runs that have been due for a while and that no node can take."""
+"""Overdue runs: no node can take them, or their node does not start them."""
 
 from collections.abc import Iterator, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
-from croncord.domain.lifecycle import Reason
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.preview import iso_utc
+from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.pending_reason import no_node
+from croncord.service.pending_reason import held_up, no_node
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
+from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
 AFTER: Final = timedelta(seconds=60)
@@ -21,14 +23,14 @@ _SHOWN: Final = 100
 
 
 class StrandedRun(View, frozen=True, kw_only=True):
-    """A run that should have started, and has no node."""
+    """A run that should have started and did not."""
 
     job: str
     job_id: str
     run: str
     due_at: Time
     reason: str
-    """Why no node can take it, in words."""
+    """Why it has not started, in words."""
 
 
 def stranded_runs(
@@ -48,17 +50,32 @@ def _stranded(
     if leader is None or state.paused:
         return
     since = state_client.now() - AFTER
-    late = [run for run in state.open_runs.values() if run.is_queued and run.due_at < since]
+    late = [run for run in state.open_runs.values() if _is_late(run, since)]
     for run in sorted(late, key=lambda run: run.due_at):
-        job = state.job_version(run.job_id, run.job_version)
-        if job is None or not (caller is None or sees_job_id(state, caller, run.job_id)):
-            continue
-        reason = no_node(state, run, job, leader, node_reports)
-        if reason not in (None, Reason.NO_CAPACITY):  # that one ends by itself
+        is_visible = caller is None or sees_job_id(state, caller, run.job_id)
+        if is_visible and (reason := _reason(state, run, leader, node_reports)):
             yield StrandedRun(
                 job=run.job,
                 job_id=run.job_id,
                 run=run.id,
                 due_at=iso_utc(run.due_at),
-                reason=REASONS[reason](job.spec),
+                reason=reason,
             )
+
+
+def _is_late(run: Run, since: datetime) -> bool:
+    """Whether a run has waited for a node, or for its node to start it, from before `since`."""
+    if run.state is not RunState.PENDING or run.awaits_approval or run.due_at >= since:
+        return False
+    return run.node is None or (run.assigned_at or run.decided_at) < since
+
+
+def _reason(state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]) -> str:
+    """Return why a late run does not start; empty when it only waits for other runs to end."""
+    job = state.job_version(run.job_id, run.job_version)
+    if job is None:
+        return ""
+    if run.node is not None:
+        return "" if held_up(state, run) else f"{run.node} has not started it"
+    reason = no_node(state, run, job, leader, node_reports)
+    return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](job.spec)

@@ -133,4 +133,26 @@ def test_the_worst_comes_first():
 def test_a_run_without_a_node_is_named_with_its_reason():
     told = judge(cluster({}, {}, {}, stranded_runs=[STRANDED, STRANDED]))
     message = "gpu waits for a node since 2026-11-24 12:00:00 UTC: no node matches (and 1 more)"
-    assert HealthCheck("runs", "warning", message, "croncord job why gpu") in told.checks
+    assert HealthCheck("runs", "bad", message, "croncord job why gpu") in told.checks
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_losing"),
+    [
+        (cluster({}, {}, {}, catch_up=[{"undecided": 2, "oldest": STRANDED["due_at"]}]), True),
+        (cluster({}, {}, {}, catch_up=[{"undecided": 0, "oldest": None}]), False),
+        (cluster({}, {}, {}, stranded_runs=[STRANDED]), True),
+        (cluster({}, {}, {"checks": [{"check": "logs", "verdict": "bad", "message": "x"}]}), True),
+        (
+            cluster({}, {}, {"checks": [{"check": "logs", "verdict": "warning", "message": "x"}]}),
+            False,
+        ),
+        (cluster({}, {}, SILENT), False),
+    ],
+)
+def test_overdue_runs_and_missing_logs_count_as_lost_work_and_a_node_that_is_down_does_not(
+    facts, is_losing
+):
+    health = judge(facts)
+    assert health.is_losing_work == is_losing
+    assert health.verdict == "bad" or not is_losing
