@@ -1,6 +1,5 @@
 """A node as other nodes see it: an output store behind the routes for peers, on loopback."""
 
-import asyncio
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -151,10 +150,3 @@ async def members(root, count=2):
             await member.start()
             stack.push_async_callback(member.stop)
         yield found
-
-
-async def until(happened):
-    """Wait for something that other tasks bring about."""
-    async with asyncio.timeout(20):
-        while not happened():
-            await asyncio.sleep(0.005)

@@ -1,11 +1,11 @@
 """Lengths of time, lists and pairs as people type them."""
 
 import contextlib
-import time
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from linear_cost import assert_linear
 
 from croncord.typed_text import (
     pair_in,
@@ -86,16 +86,18 @@ def test_a_list_has_commas_or_line_ends_between_its_entries():
 
 
 @pytest.mark.parametrize(
-    "text", ['"\\"' * 200_000, '"\\\n' * 200_000, "a=b " * 200_000, " " * 10**6]
+    ("piece", "count"), [('"\\"', 200_000), ('"\\\n', 200_000), ("a=b ", 200_000), (" ", 10**6)]
 )
-def test_long_nonsense_takes_no_longer_than_its_length(text):
-    started = time.process_time()
-    words_in(text)
-    with contextlib.suppress(ValueError):
-        pairs_in(text)
-    with contextlib.suppress(ValueError):
-        seconds_in(text)
-    assert time.process_time() - started < 2
+def test_long_nonsense_takes_no_longer_than_its_length(piece, count):
+    def read(repeats):
+        text = piece * repeats
+        words_in(text)
+        with contextlib.suppress(ValueError):
+            pairs_in(text)
+        with contextlib.suppress(ValueError):
+            seconds_in(text)
+
+    assert_linear(read, count)
 
 
 def test_signs_of_pages_and_chats_become_those_of_a_keyboard():

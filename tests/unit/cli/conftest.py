@@ -4,6 +4,7 @@ import threading
 import pytest
 from aiohttp import web
 from sample_services import ADMIN_TOKEN, Office
+from waiting import HANG_SECONDS
 
 from croncord.__main__ import main
 from croncord.web.app import create_app
@@ -21,7 +22,7 @@ class Backstage:
         self.open_doors()
 
     def do(self, coroutine):
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(20)
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(HANG_SECONDS)
 
     def start(self, coroutine):
         """Let something happen beside the command that runs now."""

@@ -4,11 +4,13 @@ import asyncio
 import contextlib
 import socket
 import ssl
+from unittest import mock
 
 import pytest
 from aiohttp import web
 from certificates import AUTHORITY, STRANGER, node_tls, plain_authority
 from peer_server import free_port
+from waiting import HANG_SECONDS, eventually
 from yarl import URL
 
 from croncord import errors
@@ -68,7 +70,12 @@ def dead_url():
         return URL(f"http://127.0.0.1:{s.getsockname()[1]}")
 
 
-def client_of(*urls, token=TOKEN, patience_seconds=5.0):
+@pytest.fixture(autouse=True)
+def short_pause(monkeypatch):
+    monkeypatch.setattr("croncord.cli.client._PAUSE_SECONDS", 0.01)
+
+
+def client_of(*urls, token=TOKEN, patience_seconds=HANG_SECONDS):
     return Client(Connection(urls=urls, token=token), patience_seconds=patience_seconds)
 
 
@@ -154,7 +161,7 @@ async def test_a_change_without_a_known_outcome_is_told_as_that(start):
 
 async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
     async def come_up_late():
-        await asyncio.sleep(0.4)
+        await eventually(lambda: attempts.call_count > 2, "two refused connections")
         app = web.Application()
         app.router.add_get("/x", FakeNode(OK).handle)
         runner = web.AppRunner(app)
@@ -162,9 +169,10 @@ async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
         await web.TCPSite(runner, "127.0.0.1", dead_url.port).start()
         return runner
 
-    starting = asyncio.create_task(come_up_late())
     async with client_of(dead_url) as client:
-        assert await client.get("/x", outlast_seconds=30) == {"fine": True}
+        with mock.patch.object(client, "_once", wraps=client._once) as attempts:
+            starting = asyncio.create_task(come_up_late())
+            assert await client.get("/x", outlast_seconds=HANG_SECONDS) == {"fine": True}
     await (await starting).cleanup()
 
 

@@ -1,8 +1,8 @@
-import asyncio
 import json
 
 import pytest
 
+from croncord.cli.output import note
 from croncord.domain.model import Node
 from croncord.state.commands import PutNode
 
@@ -63,19 +63,19 @@ def test_nothing_is_drained_that_was_not_meant(croncord, racks, arguments, statu
     assert draining(racks) == []
 
 
-def test_waiting_ends_when_nothing_runs_there(croncord, racks):
+def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
     office = racks.office
     racks.do(office.job())
     run = racks.do(office.run())["id"]
     racks.do(office.launch(run, node="web-a1"))
 
-    async def finish_once_drained():
-        while not office.replica.state.nodes["web-a2"].draining:
-            await asyncio.sleep(0.01)
-        await asyncio.sleep(0.1)
-        await office.finish(run, node="web-a1")
+    def finish_once_waited_for(text):
+        note(text)
+        if text.startswith("Waiting"):
+            racks.do(office.finish(run, node="web-a1"))
 
-    racks.start(finish_once_drained())
+    monkeypatch.setattr("croncord.cli.node_drain.note", finish_once_waited_for)
+    monkeypatch.setattr("croncord.cli.node_drain._PAUSE_SECONDS", 0.01)
     status, _, err = croncord("node", "drain", "--label", "rack=a", "--wait")
     assert status == 0
     assert err == "Waiting for 1 run on web-a1.\nNothing runs there any more.\n"

@@ -1,4 +1,3 @@
-import asyncio
 import json
 import os
 import signal
@@ -8,10 +7,11 @@ import sys
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from peer_server import until
 from sample_services import STDERR
+from waiting import HANG_SECONDS, eventually
 
 from croncord.__main__ import main
+from croncord.cli import run_output
 from croncord.cli.run_log import last_lines
 from croncord.cli.run_output import Piece
 from croncord.errors import NoLeader
@@ -24,8 +24,7 @@ def job(node):
 
 async def next_run(office):
     """Return the id of the open run as soon as there is one."""
-    while not office.replica.state.open_runs:
-        await asyncio.sleep(0.01)
+    await eventually(lambda: office.replica.state.open_runs)
     return next(iter(office.replica.state.open_runs))
 
 
@@ -147,7 +146,7 @@ def printed(node, capfdbinary):
 
 async def until_printed(first):
     """Wait for the command that `printed` runs: what it prints is caught in a file."""
-    await until(lambda: os.fstat(1).st_size >= len(first))
+    await eventually(lambda: os.fstat(1).st_size >= len(first))
 
 
 @pytest.mark.usefixtures("job")
@@ -195,19 +194,28 @@ def test_last_lines_are_those_of_the_whole(pieces, lines):
 
 
 @pytest.mark.usefixtures("job")
-def test_following_goes_on_after_the_node_was_away(printed, node):
+def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
     """The node stops serving in the middle and comes back; not a byte is lost or doubled."""
     run = node.do(node.office.run("backup"))["id"]
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"before\n"))
 
+    failures, spend = [], run_output._Patience.spend
+
+    def count_failure(patience, failure):
+        failures.append(failure)
+        spend(patience, failure)
+
+    monkeypatch.setattr(run_output._Patience, "spend", count_failure)
+    monkeypatch.setattr(run_output, "_PAUSE_SECONDS", 0.01)
+
     async def restart():
         await until_printed(b"before\n")
         await node.shut_doors_here()
         await node.office.write(run, b"while away \xff\n")
-        await asyncio.sleep(0.6)
+        await eventually(lambda: len(failures) >= 3, "refused reconnections")
         await node.open_doors_here()
-        await asyncio.sleep(0.3)
+        await until_printed(b"before\nwhile away \xff\n")
         await node.office.write(run, b"after\n")
         await node.office.finish(run)
 
@@ -260,8 +268,7 @@ def test_waiting_for_a_kill_tells_when_it_is_done(croncord, node):
     node.do(node.office.launch(run))
 
     async def die():
-        while node.state.open_runs[run].kill is None:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: node.state.open_runs[run].kill is not None)
         await node.office.finish(run, "killed", signal=9)
 
     dying = node.start(die())
@@ -307,7 +314,7 @@ def test_ctrl_c_while_following_ends_quietly(node):
     with start_program("run", "log", "-f", run) as program:
         assert program.stdout.readline() == b"begun\n"
         program.send_signal(signal.SIGINT)
-        assert program.communicate(timeout=20) == (b"", b"")
+        assert program.communicate(timeout=HANG_SECONDS) == (b"", b"")
     assert program.returncode == 130
 
 

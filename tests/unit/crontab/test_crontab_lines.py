@@ -1,12 +1,12 @@
 """Crontabs: each line keeps its meaning or is refused with the reason."""
 
-import time
 from pathlib import Path
 from textwrap import dedent
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from linear_cost import assert_linear
 
 from croncord.crontab import (
     CRONS,
@@ -270,7 +270,8 @@ def test_the_crontab_of_this_machine_can_be_read():
 )
 @pytest.mark.parametrize("beginning", ["", "* * * * * ", "* * * * * test x", "'"])
 def test_a_long_line_is_read_in_no_time(beginning, piece):
-    text = beginning + piece * (2**17 // len(piece)) + "\n"
-    begun = time.process_time()
-    job_fields(read_crontab(text, system=False), file="f", timezone="UTC")
-    assert time.process_time() - begun < 2
+    def read(length):
+        text = beginning + piece * (length // len(piece)) + "\n"
+        job_fields(read_crontab(text, system=False), file="f", timezone="UTC")
+
+    assert_linear(read, 2**17)

@@ -6,6 +6,7 @@ from datetime import timedelta
 
 import pytest
 from sample_services import Office, fast_directory
+from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.daemon.log_level import LevelInForce
@@ -34,9 +35,7 @@ async def in_force(office):
 
 async def becomes(level):
     """Wait until that is the level of everything."""
-    async with asyncio.timeout(20):
-        while logging.getLogger().level != level:
-            await asyncio.sleep(0.01)
+    await eventually(lambda: logging.getLogger().level == level)
 
 
 async def ask(office, level, *, name="n1", until=None):
@@ -52,10 +51,15 @@ async def test_what_is_asked_for_holds_until_it_is_changed_back(office, in_force
     await becomes(logging.INFO)
 
 
-async def test_it_ends_by_itself_when_its_time_is_over(office, in_force):
-    await ask(office, "debug", until=office.clock.now() + timedelta(seconds=0.3))
+async def test_it_ends_by_itself_when_its_time_is_over(office, monkeypatch):
+    clock = ManualClock(office.clock.now())
+    monkeypatch.setattr("croncord.daemon.log_level.LOOK_SECONDS", 3600)
+    task = asyncio.create_task(LevelInForce("info", clock).follow("n1", office.replica))
+    await ask(office, "debug", until=clock.now() + timedelta(seconds=0.05))
     await becomes(logging.DEBUG)
+    await clock.advance(0.05)
     await becomes(logging.INFO)
+    task.cancel()
 
 
 async def test_it_ends_in_its_time_also_when_the_clock_is_set_back(office, monkeypatch):

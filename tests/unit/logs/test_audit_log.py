@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from sample_services import fast_directory
+from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.domain.audit import AuditEntry, AuditFilter
@@ -125,9 +126,11 @@ async def test_entries_go_when_they_are_older_than_a_year_and_a_bit(trail, monke
     trail.put([entry(5 + 24 * 60)])
     await trail.flush()
     clock = ManualClock(START + timedelta(days=audit_log.KEPT_DAYS, hours=1))
-    with pytest.raises(TimeoutError):
-        async with asyncio.timeout(0.5):
-            await trail.sweep(clock)
+    sweeping = asyncio.create_task(trail.sweep(clock))
+    await eventually(lambda: clock._sleepers, "the pause after the first sweep")
+    sweeping.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await sweeping
     assert indexes(trail.page(AuditFilter(), limit=9)) == [5 + 24 * 60]
 
 

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import StoreError
 from croncord.logs.writer import GroupWriter
@@ -65,16 +66,14 @@ async def test_a_flush_with_nothing_to_write_returns(notebook):
 
 async def test_what_is_not_flushed_is_written_all_the_same(notebook):
     notebook.note("a")
-    async with asyncio.timeout(20):
-        while not notebook.settled:
-            await asyncio.sleep(0.005)
+    await eventually(lambda: notebook.settled)
 
 
 async def test_what_the_disk_refuses_is_tried_again_before_anything_else(notebook):
     notebook.refusals = 3
     notebook.note("a")
     flushed = asyncio.create_task(notebook.writer.flush())
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(HANG_SECONDS):
         while notebook.writer.failure is None:
             await asyncio.sleep(0)
     notebook.note("b")
@@ -97,7 +96,7 @@ async def test_closing_while_the_disk_refuses_gives_up_and_tells_who_waits(noteb
     notebook.refusals = 10**9
     notebook.note("a")
     flushed = asyncio.create_task(notebook.writer.flush())
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(HANG_SECONDS):
         while notebook.writer.failure is None:
             await asyncio.sleep(0)
         await notebook.writer.close()

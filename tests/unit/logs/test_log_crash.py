@@ -1,6 +1,5 @@
 """kill -9 at any moment, and a disk that takes no more: what is kept, and that it is sound."""
 
-import asyncio
 import os
 import random
 import resource
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from log_material import NOMINAL, a_key, end, endless_start, framed, out, store_at
+from refusing_disk import written_or_refused
 
 from croncord.errors import StoreError
 from croncord.frames import GAP, decode_frames, gap_bytes
@@ -80,7 +80,7 @@ async def test_a_full_disk_stops_no_script_and_what_was_left_out_is_counted(tmp_
     small_files(1_000_000)
     for piece in pieces[:80]:
         at = await store.append(KEY, at, piece)
-        await asyncio.sleep(0.005)
+        await written_or_refused(local)
     assert local.failure is not None
     assert local._live.unwritten_bytes < 600_000
     small_files(resource.RLIM_INFINITY)
@@ -114,7 +114,7 @@ async def test_an_output_that_had_gaps_goes_on_at_the_right_place_after_a_restar
     small_files(500_000)
     for piece in pieces[:50]:
         at = await store.append(KEY, at, piece)
-        await asyncio.sleep(0.005)
+        await written_or_refused(local)
     small_files(resource.RLIM_INFINITY)
     await local.flush()
     at = await store.append(KEY, at, pieces[50])
@@ -136,7 +136,7 @@ async def test_a_copy_is_not_thinned_out_by_a_full_disk_but_refused(tmp_path, sm
         nonlocal at
         for piece in noise(random.Random(3), 100):
             at = await local.append(KEY, at, piece, may_drop=False)
-            await asyncio.sleep(0.005)
+            await written_or_refused(local)
 
     with pytest.raises(StoreError) as refused:
         await fill()

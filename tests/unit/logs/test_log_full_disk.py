@@ -1,6 +1,5 @@
 """A file system that is really full: output is dropped and counted, deletes and starts still work."""
 
-import asyncio
 import os
 import random
 import subprocess
@@ -8,6 +7,7 @@ import sys
 
 import pytest
 from log_material import NOMINAL, a_key, end, framed, out, store_at, write
+from refusing_disk import written_or_refused
 
 from croncord.frames import decode_frames, gap_bytes
 from croncord.logs.keys import day_of, pack
@@ -61,8 +61,7 @@ async def test_on_a_full_disk_output_is_dropped_and_counted_and_what_is_deleted_
     for piece in noise(2, 200):
         at = await store.append(KEY, at, piece)
         fed += 50_000
-        if store.local.failure is None:
-            await asyncio.sleep(0.06)  # a commit window: one batch for each piece
+        await written_or_refused(store.local)  # one batch for each piece
     assert store.local.failure is not None
     await store.delete([OLD])
     assert store.status(OLD) is None

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from left_files import leave
 from log_material import end, numbered, store_at, text, write
+from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.domain import model
@@ -235,6 +236,14 @@ class Flaky(OtherLedger):
         return await super().ledger_days(address) if address == "http://n3" else {}
 
 
+async def pass_seconds(clock, seconds):
+    """Advance the clock by single seconds; the task that uses it finishes its work after each."""
+    await eventually(lambda: clock._sleepers)
+    for _ in range(seconds):
+        await clock.advance(1)
+        await eventually(lambda: clock._sleepers)
+
+
 async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(ledger, tmp_path):
     full = await RunLedger.start(tmp_path / "full")
     full.put([row(0)])
@@ -249,24 +258,16 @@ async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(l
         on_filled=lambda: None,
     )
     task = asyncio.create_task(filler.run())
-    for _ in range(20):
-        await clock.advance(1)
-        await asyncio.sleep(0.01)
+    await pass_seconds(clock, 20)
     assert kept(ledger) == []
     others.answers = True
-    for _ in range(20):
-        await clock.advance(1)
-        await asyncio.sleep(0.01)
+    await pass_seconds(clock, 20)
     assert len(kept(ledger)) == 1
     asked = others.asked
-    for _ in range(20):
-        await clock.advance(1)
-        await asyncio.sleep(0.01)
+    await pass_seconds(clock, 20)
     assert others.asked == asked
     ledger.lacks_rows.set()
-    for _ in range(20):
-        await clock.advance(1)
-        await asyncio.sleep(0.01)
+    await pass_seconds(clock, 20)
     assert others.asked > asked
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

@@ -1,6 +1,5 @@
 """A writer is lost: the others agree on what they have of its output, and it comes back, or not."""
 
-import asyncio
 import hashlib
 from contextlib import AsyncExitStack, asynccontextmanager
 from types import SimpleNamespace
@@ -8,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 from builders import Cluster, at
 from log_material import NOMINAL, end, framed, numbered, out, text
-from peer_server import Member, until
+from peer_server import Member
+from waiting import eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.lifecycle import Reason, RunState
@@ -121,7 +121,7 @@ class Scene:
         return await self.writer.store.append(self.key, at, data)
 
     async def until_held(self, size, *nodes):
-        await until(lambda: all(self.size(node) >= size for node in nodes))
+        await eventually(lambda: all(self.size(node) >= size for node in nodes))
 
     def size(self, node):
         status = node.store.status(self.key)
@@ -144,7 +144,7 @@ class Scene:
             status = node.store.status(self.key)
             return status is not None and status.complete and status.info.sha256 == self.log.sha256
 
-        await until(lambda: all(is_whole(node) for node in nodes))
+        await eventually(lambda: all(is_whole(node) for node in nodes))
         first, *others = [await framed(node.store, self.key) for node in nodes]
         for other in others:
             assert other == first
@@ -202,7 +202,7 @@ async def test_a_writer_that_was_only_cut_off_cannot_make_a_closed_output_longer
         agreed = it.log
         await it.write(out("I am still here\n"), at)
         await it.until_whole(it.one, it.two)
-        await asyncio.sleep(0.1)
+        await eventually(lambda: not (it.one.replicator.wanted or it.two.replicator.wanted))
         assert it.log == agreed
         assert it.size(it.one) == it.size(it.two) == len(LINES)
         assert it.size(it.writer) > len(LINES)

@@ -5,6 +5,7 @@ import random
 
 import pytest
 from log_material import NOMINAL, a_key, end, out
+from waiting import HANG_SECONDS
 
 from croncord.errors import StoreError
 from croncord.frames import SYSTEM, decode_frames, gap_bytes
@@ -52,7 +53,7 @@ async def test_a_script_waits_for_nothing_and_goes_on_being_kept_when_there_is_r
     at = await fill(small)
     small.budget._bytes_max = 100_000_000
     rest = out("there is room again\n")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(HANG_SECONDS):
         await LogStore(small).append(KEY, at, rest)
     assert (await small.piece(KEY, small.live(KEY).end - len(rest))) == rest
 

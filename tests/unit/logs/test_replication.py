@@ -6,7 +6,8 @@ import random
 import msgspec
 import pytest
 from log_material import NOMINAL, a_key, end, framed, numbered, out, sizes, text, write
-from peer_server import members, until
+from peer_server import members
+from waiting import eventually
 
 from croncord.domain.run import LogInfo
 from croncord.errors import NotFound, StoreError, Unreachable
@@ -26,10 +27,10 @@ async def test_a_copy_grows_with_the_output_and_is_sealed_with_it(tmp_path):
         n2.replicator.want(KEY, ["n1", "n2"], None)
         for n in range(5):
             at = await n1.store.append(KEY, at, out(f"line {n}\n", n))
-            await until(lambda: held(n2) == at)  # noqa: B023 - called in this round only
+            await eventually(lambda: held(n2) == at)  # noqa: B023 - called in this round only
         await n1.store.append(KEY, at, end())
         info = await n1.store.close(KEY)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         assert n2.store.status(KEY).info == info
         assert n2.store.status(KEY).complete
         assert await framed(n2.store, KEY) == await framed(n1.store, KEY)
@@ -40,7 +41,7 @@ async def test_a_copy_can_be_followed_like_the_original(tmp_path):
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("first\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         reader = n2.store.read(KEY, holders=["n1", "n2"], follow=True)
         assert (await anext(reader)).data == b"first\n"
         at = await n1.store.append(KEY, at, out("second\n"))
@@ -57,10 +58,11 @@ async def test_both_nodes_restart_at_random_and_the_copy_is_equal_in_the_end(tmp
         n2.replicator.want(KEY, ["n1", "n2"], None)
         for start, stop in sizes(len(data), len(data) // 12):
             await n1.store.append(KEY, start, data[start:stop])
-            await asyncio.sleep(chance.random() * 0.02)
+            if chance.random() < 0.5:  # otherwise the copy is still behind
+                await eventually(lambda: held(n2) == held(n1))
             restarted = chance.choice([None, n1, n2])
             if restarted is n2:
-                await until(lambda: held(n2) > 0)  # a busy machine may not have begun
+                await eventually(lambda: held(n2) > 0)  # a busy machine may not have begun
             if restarted is not None:
                 await restarted.restart()
             if restarted is n1:
@@ -70,7 +72,7 @@ async def test_both_nodes_restart_at_random_and_the_copy_is_equal_in_the_end(tmp
                 assert data.startswith(await framed(n2.store, KEY))
                 n2.replicator.want(KEY, ["n1", "n2"], None)
         info = await n1.store.close(KEY)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         assert await framed(n2.store, KEY) == data
         assert n2.store.status(KEY).info == info
 
@@ -80,7 +82,7 @@ async def test_when_the_writer_dies_the_prefix_stays_readable_and_its_followers_
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("before\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         await n1.server.stop()
         assert await text(n2.store, KEY, holders=["n1", "n2"]) == b"before\n"
         assert await text(n3.store, KEY, holders=["n1", "n2"]) == b"before\n"
@@ -102,16 +104,16 @@ async def test_a_lost_run_that_turns_out_to_have_finished_is_completed(tmp_path)
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("before\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         await n1.server.stop()
         n2.replicator.want(KEY, ["n1", "n2"], LogInfo())
-        await until(lambda: n2.replicator.wanted == frozenset())
+        await eventually(lambda: n2.replicator.wanted == frozenset())
         await n1.restart()
         await n1.store.open(KEY, started_at=NOMINAL)
         await n1.store.append(KEY, at, out("after\n") + end())
         info = await n1.store.close(KEY)
         n2.replicator.want(KEY, ["n1", "n2"], info)
-        await until(lambda: n2.replicator.wanted == frozenset())
+        await eventually(lambda: n2.replicator.wanted == frozenset())
         assert n2.store.status(KEY).info == info
 
 
@@ -119,10 +121,10 @@ async def test_a_finished_output_is_taken_from_any_node_that_has_it(tmp_path):
     async with members(tmp_path, 3) as (n1, n2, n3):
         info = await write(n1.store, KEY, numbered(8000), end())
         n2.replicator.want(KEY, ["n1", "n2", "n3"], info)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         await n1.server.stop()
         n3.replicator.want(KEY, ["n1", "n2", "n3"], info)
-        await until(lambda: KEY not in n3.replicator.wanted)
+        await eventually(lambda: KEY not in n3.replicator.wanted)
         assert n3.store.status(KEY).info == info
         assert await framed(n3.store, KEY) == numbered(8000) + end()
 
@@ -131,11 +133,11 @@ async def test_a_copy_that_is_there_is_not_asked_for_again(tmp_path):
     async with members(tmp_path) as (n1, n2):
         info = await write(n1.store, KEY, numbered(10), end())
         n2.replicator.want(KEY, ["n1", "n2"], info)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         asked = len(n1.server.asked)
         n2.replicator.want(KEY, ["n1", "n2"], info)
         n1.replicator.want(KEY, ["n1", "n2"], info)
-        await until(lambda: not (n1.replicator.wanted | n2.replicator.wanted))
+        await eventually(lambda: not (n1.replicator.wanted | n2.replicator.wanted))
         assert len(n1.server.asked) == asked
 
 
@@ -145,10 +147,10 @@ async def test_a_copy_that_went_another_way_is_replaced_once_the_right_one_is_fo
         await write(n2.store, KEY, out("wrong\n"), out("and longer\n"), end())
         elsewhere = msgspec.structs.replace(info, sha256="0" * 64)
         n2.replicator.want(KEY, ["n1", "n2"], elsewhere)
-        await until(lambda: n1.server.asked)
+        await eventually(lambda: n1.server.asked)
         assert (await text(n2.store, KEY)).startswith(b"wrong")
         n2.replicator.want(KEY, ["n1", "n2"], info)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         assert await text(n2.store, KEY) == b"right\n"
 
 
@@ -157,11 +159,11 @@ async def test_what_is_dropped_stays_and_can_be_wanted_again(tmp_path):
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("one\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         n2.replicator.drop(KEY)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("two\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         n2.replicator.drop(KEY)
         at = await n1.store.append(KEY, at, out("three\n"))
         await n2.replicator.stop()
@@ -188,7 +190,7 @@ async def test_many_outputs_at_once_all_arrive(tmp_path):
         for key in keys:
             infos.append(await n1.store.close(key))
             n2.replicator.want(key, ["n1", "n2"], infos[-1])
-        await until(lambda: not n2.replicator.wanted)
+        await eventually(lambda: not n2.replicator.wanted)
         assert [n2.store.status(key).info for key in keys] == infos
 
 
@@ -214,7 +216,7 @@ async def test_a_reader_elsewhere_follows_and_goes_on_with_another_node_when_one
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
         at = await n1.store.append(KEY, at, out("one\n"))
-        await until(lambda: held(n2) == at)
+        await eventually(lambda: held(n2) == at)
         reader = n3.store.read(KEY, holders=["n1", "n2"], follow=True)
         assert (await anext(reader)).data == b"one\n"
         await n1.server.stop()
@@ -244,7 +246,7 @@ async def test_a_copy_that_lacks_only_the_end_frame_is_not_taken_for_whole(tmp_p
         info = await write(n1.store, KEY, out("all of it\n"), end())
         await write(n2.store, KEY, out("all of it\n"), seal=False)
         n3.replicator.want(KEY, ["n2", "n1", "n3"], info)
-        await until(lambda: KEY not in n3.replicator.wanted)
+        await eventually(lambda: KEY not in n3.replicator.wanted)
         assert n3.store.status(KEY).info == info
         assert await framed(n3.store, KEY) == await framed(n1.store, KEY)
 
@@ -258,7 +260,7 @@ async def test_while_a_finished_output_is_being_copied_readers_get_the_whole_fro
         await write(n2.store, KEY, numbered(10), seal=False)
         nowhere = msgspec.structs.replace(info, sha256="1" * 64)
         n2.replicator.want(KEY, ["n3", "n2"], nowhere)
-        await until(lambda: n3.server.asked)
+        await eventually(lambda: n3.server.asked)
         assert await text(n2.store, KEY, holders=["n1", "n2"]) == whole
         assert await text(n2.store, KEY, holders=["n3"]) == whole[: 10 * 46]
         assert await text(n2.store, KEY, holders=["n3"], follow=True) == whole[: 10 * 46]
@@ -269,9 +271,9 @@ async def test_a_change_of_mind_reaches_a_copy_that_follows_a_silent_writer(tmp_
         await write(n1.store, KEY, out("never sealed\n"), seal=False)
         info = await write(n3.store, KEY, out("never sealed\n"), out("more\n"), end())
         n2.replicator.want(KEY, ["n1", "n2", "n3"], None)
-        await until(lambda: held(n2))
+        await eventually(lambda: held(n2))
         n2.replicator.want(KEY, ["n1", "n2", "n3"], info)
-        await until(lambda: KEY not in n2.replicator.wanted)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
         assert n2.store.status(KEY).info == info
 
 
@@ -279,7 +281,7 @@ async def test_a_copy_that_got_nothing_yet_is_not_served_as_an_empty_output(tmp_
     async with members(tmp_path, 3) as (n1, n2, n3):
         await write(n3.store, KEY, numbered(100), end())
         n2.replicator.want(KEY, ["n1", "n2"], None)
-        await until(lambda: n1.server.asked)
+        await eventually(lambda: n1.server.asked)
         assert await text(n2.store, KEY, holders=["n1", "n3"]) == await text(n3.store, KEY)
 
 
@@ -288,6 +290,6 @@ async def test_of_a_finished_output_that_was_deleted_everywhere_no_empty_copy_is
         info = await write(n1.store, KEY, numbered(8000), end())
         await n1.store.local.delete([KEY])
         n2.replicator.want(KEY, ["n1", "n2"], info)
-        await until(lambda: len(n1.server.asked) > 2)
+        await eventually(lambda: len(n1.server.asked) > 2)
         with pytest.raises(NotFound):
             await text(n2.store, KEY, holders=["n1", "n2"])

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 from log_material import NOMINAL, a_key, end, numbered, out
 from peer_server import Member
+from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import NotFound, Unreachable
 from croncord.logs.upstream import KEPT_BYTES, Upstream
@@ -27,6 +28,11 @@ def follows(member):
     return [path for _, path in member.server.asked if "follow=1" in path]
 
 
+async def until_listening(upstream, count):
+    """Wait until so many readers have caught up and listen to the shared stream."""
+    await eventually(lambda: sum(it.readers for it in upstream._shared.values()) == count)
+
+
 async def read(member):
     chunks = member.store.read(KEY, holders=["n1"], follow=True)
     return b"".join([chunk.data async for chunk in chunks])
@@ -37,10 +43,10 @@ async def test_fifty_readers_share_one_stream_and_each_gets_everything(nodes):
     at = await n1.store.open(KEY, started_at=NOMINAL)
     at = await n1.store.append(KEY, at, numbered(100))
     readers = [asyncio.create_task(read(n2)) for _ in range(25)]
-    await asyncio.sleep(0.2)
+    await until_listening(n2.store._upstream, 25)
     at = await n1.store.append(KEY, at, out("middle\n"))
     readers += [asyncio.create_task(read(n2)) for _ in range(25)]
-    await asyncio.sleep(0.2)
+    await until_listening(n2.store._upstream, 50)
     at = await n1.store.append(KEY, at, out("last\n") + end())
     await n1.store.close(KEY)
     texts = set(await asyncio.gather(*readers))
@@ -57,15 +63,14 @@ async def test_when_the_last_reader_leaves_the_stream_ends(nodes):
     listening = [asyncio.create_task(anext(reader)) for reader in readers]
     await asyncio.gather(*listening)
     waiting = [asyncio.create_task(anext(reader)) for reader in readers]
-    await asyncio.sleep(0.1)
+    await until_listening(n2.store._upstream, 2)
+    await eventually(lambda: follows(n1))
     assert n1.server.busy == 1
     for task, reader in zip(waiting, readers, strict=True):
         task.cancel()
         await asyncio.wait([task])
         await reader.aclose()
-    async with asyncio.timeout(10):
-        while n1.server.busy:
-            await asyncio.sleep(0.01)
+    await eventually(lambda: not n1.server.busy)
 
 
 class Source:
@@ -88,7 +93,7 @@ class Source:
             if data:
                 offset += len(data)
                 yield data
-                await asyncio.sleep(0.001)
+                await asyncio.sleep(0)
             elif follow and not self.is_over:
                 await self.grown.wait()
             else:
@@ -102,13 +107,13 @@ async def test_a_slow_reader_is_cut_off_and_the_others_get_all_of_it():
     slow = upstream.follow("n1", KEY, 0)
     assert await anext(slow) == b"a" * 10
     listening = asyncio.create_task(anext(slow))
-    await asyncio.sleep(0.05)
+    await until_listening(upstream, 1)
     source.grow(b"b")
     assert await listening == b"b"
     fast = asyncio.create_task(collect(upstream.follow("n1", KEY, 0)))
-    await asyncio.sleep(0.05)
+    await until_listening(upstream, 2)
     source.grow(b"c" * 3 * KEPT_BYTES, is_over=True)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(HANG_SECONDS):
         assert len(await fast) == 11 + 3 * KEPT_BYTES
     with pytest.raises(Unreachable, match="too slow"):
         await collect(slow)
@@ -119,20 +124,22 @@ async def collect(stream):
 
 
 async def test_what_goes_wrong_is_told_to_every_reader_and_the_next_one_begins_anew():
+    deleted = asyncio.Event()
+
     class Broken(Source):
         async def log_stream(self, _address, _key, *, offset, follow):
             if not follow:
                 yield self.data[offset:]
                 return
-            await self.grown.wait()
+            await deleted.wait()
             raise NotFound("it was deleted")
 
     source = Broken()
     source.data = b"abc"
     upstream = Upstream(source)
     readers = [asyncio.create_task(collect(upstream.follow("n1", KEY, 0))) for _ in range(3)]
-    await asyncio.sleep(0.01)
-    source.grow(b"")
+    await until_listening(upstream, 3)
+    deleted.set()
     answers = await asyncio.gather(*readers, return_exceptions=True)
     assert [str(answer) for answer in answers] == ["it was deleted"] * 3
     assert upstream._shared == {}

@@ -1,5 +1,5 @@
 import pytest
-from replica_group import Group
+from replica_group import QUICK, Group
 from wire_ends import SECRET, End
 
 
@@ -20,7 +20,9 @@ def ends():
 async def group(tmp_path):
     made = Group(tmp_path)
     for name in list(made.addresses):
-        await made.start(name)
+        founder = await made.start(name)
+        # A new node waits two election timeouts in case it voted before its disk was wiped.
+        founder._engine._engine.born_at -= 2 * QUICK.election_max_seconds
     yield made
     for name in list(made.replicas):
         await made.stop(name)

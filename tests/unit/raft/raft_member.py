@@ -9,8 +9,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from raft_commands import put
 from raft_death import die_at
-from replica_group import put
 
 from croncord.errors import CronCordError
 from croncord.raft.engine.append import Append
@@ -92,7 +92,8 @@ async def answer(replica, request, pauses):
             fields = ("in_flight", "for_seconds", "per_second")
             return {"ok": True, "done": await load(replica, *(request[f] for f in fields))}
         if do == "put":
-            outcome = await replica.propose(put(request["id"]), timeout_seconds=10)
+            seconds = request.get("timeout_seconds", 10)
+            outcome = await replica.propose(put(request["id"]), timeout_seconds=seconds)
             return {"ok": outcome.refusal is None, "version": outcome.value.version}
         if do == "fill":
             jobs = (put(f"job-{number}") for number in range(request["count"]))
@@ -100,11 +101,11 @@ async def answer(replica, request, pauses):
                 *(propose_all(replica, jobs) for _ in range(256))  # the generator is shared
             )
         if do == "barrier":
-            await replica.barrier(timeout_seconds=15)
+            await replica.barrier(timeout_seconds=request.get("timeout_seconds", 15))
         if do == "snapshot":
             replica.take_snapshot()
         if do == "transfer":
-            await replica.transfer_leadership()
+            await replica.transfer_leadership(timeout_seconds=request.get("timeout_seconds", 5))
         status = replica.status()
         return {
             "ok": True,

@@ -1,9 +1,12 @@
 """What a leader decides by itself, and what is agreed together with a request for a run."""
 
 import asyncio
+from unittest import mock
 
 import pytest
-from replica_group import put
+from raft_commands import put
+from replica_group import in_engine
+from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import LeaderChanged
 from croncord.state.commands import Assignment, AssignRuns, Claim, ClaimRuns, TriggerRun
@@ -12,14 +15,14 @@ from croncord.state.commands import Assignment, AssignRuns, Claim, ClaimRuns, Tr
 async def test_a_leader_decides_from_its_own_copy_as_long_as_it_leads(group):
     leader = await group.leader()
     follower = next(r for r in group.replicas.values() if r is not leader)
-    await group.until(leader.own_term)
+    await eventually(leader.own_term)
     assert leader.own_term() == leader.status().term
     assert follower.own_term() == 0
-    await leader.propose(put("known"), own_term=leader.own_term(), timeout_seconds=20)
+    await leader.propose(put("known"), own_term=leader.own_term(), timeout_seconds=HANG_SECONDS)
     other_term = leader.own_term() + 1
     for replica, term in ((leader, other_term), (follower, leader.own_term())):
         with pytest.raises(LeaderChanged):
-            await replica.propose(put("old news"), own_term=term, timeout_seconds=20)
+            await replica.propose(put("old news"), own_term=term, timeout_seconds=HANG_SECONDS)
     await group.digests()
     assert list(leader.state.jobs) == ["known"]
 
@@ -40,11 +43,11 @@ async def test_what_follows_from_a_request_is_agreed_right_behind_it(group):
     leader.subscribe(lambda _i, command, _o: seen.append(type(command).__name__))
     for replica in group.replicas.values():
         let_assignments_follow(replica)
-    await leader.propose(put("job"), timeout_seconds=20)
+    await leader.propose(put("job"), timeout_seconds=HANG_SECONDS)
     for name, replica in group.replicas.items():
-        await leader.barrier(timeout_seconds=20)
+        await leader.barrier(timeout_seconds=HANG_SECONDS)
         asked = TriggerRun(at=put("job").at, job_id="job", run_id=name)
-        await replica.propose(asked, timeout_seconds=20)
+        await replica.propose(asked, timeout_seconds=HANG_SECONDS)
     await group.digests()
     assert seen == ["PutJob", *3 * ["TriggerRun", "AssignRuns", "ClaimRuns"]]
 
@@ -53,9 +56,9 @@ async def test_nothing_follows_a_request_that_another_change_came_before(group):
     leader, seen = await group.leader(), []
     leader.subscribe(lambda _i, command, _o: seen.append(type(command).__name__))
     let_assignments_follow(leader)
-    await leader.propose(put("job"), timeout_seconds=20)
+    await leader.propose(put("job"), timeout_seconds=HANG_SECONDS)
     asked = TriggerRun(at=put("job").at, job_id="job", run_id="run")
-    changes = [leader.propose(each, timeout_seconds=20) for each in (put("other"), asked)]
+    changes = [leader.propose(each, timeout_seconds=HANG_SECONDS) for each in (put("other"), asked)]
     await asyncio.gather(*changes)
     await group.digests()
     assert seen == ["PutJob", "PutJob", "TriggerRun"]
@@ -64,11 +67,14 @@ async def test_nothing_follows_a_request_that_another_change_came_before(group):
 @pytest.fixture
 async def silent_group(group):
     """A group whose leader sends no heartbeat within a test, once it is elected."""
-    await group.digests()
+    leader = await group.leader()
     for replica in group.replicas.values():
         conf = replica._engine._engine.conf
-        conf.raftMinTimeout = conf.leaderFallbackTimeout = conf.connectionTimeout = 600
-        conf.raftMaxTimeout, conf.appendEntriesPeriod = 700, 500
+        conf.connectionTimeout, conf.appendEntriesPeriod = 600, 500
+    engine = leader._engine._engine
+    await eventually(
+        lambda: engine._SyncObj__newAppendEntriesTime > engine.now() + 100, "the last heartbeat"
+    )
     await group.digests()
     return group
 
@@ -77,11 +83,11 @@ async def ask_for_a_run(group, asked, node):
     """Have a run agreed for a node; returns the index of its claim."""
     leader = await group.leader()
     let_assignments_follow(leader, node)
-    await leader.propose(put("job"), timeout_seconds=20)
+    await leader.propose(put("job"), timeout_seconds=HANG_SECONDS)
     await group.digests()
     before = leader.status().applied_index
     await asked.propose(
-        TriggerRun(at=put("job").at, job_id="job", run_id="run"), timeout_seconds=20
+        TriggerRun(at=put("job").at, job_id="job", run_id="run"), timeout_seconds=HANG_SECONDS
     )
     return before + 3
 
@@ -90,10 +96,14 @@ async def test_a_claim_is_told_to_its_node_first_and_to_whoever_reads(silent_gro
     leader = await silent_group.leader()
     runner, other = (it for it in silent_group.replicas.values() if it is not leader)
     claimed = await ask_for_a_run(silent_group, leader, runner.status().name)
-    await silent_group.until(lambda: runner.status().applied_index == claimed)
-    await asyncio.sleep(0.2)
+    await eventually(lambda: runner.status().applied_index == claimed)
+    # Messages arrive in order: once this marker is there, so is all that the leader sent before.
+    with mock.patch.object(other._applier, "check_digest") as marker:
+        await in_engine(leader, lambda engine: engine.announce_digest(0, "marker"))
+        await eventually(lambda: marker.called)
+    assert await in_engine(other, lambda engine: engine.commit_index) == claimed - 3
     assert other.status().applied_index == claimed - 3
-    await other.barrier(timeout_seconds=20)
+    await other.barrier(timeout_seconds=HANG_SECONDS)
     assert other.state.digest() == leader.state.digest()
 
 
@@ -103,7 +113,7 @@ async def test_a_claim_that_others_wait_for_is_told_to_all(silent_group, case):
     runner, other = (it for it in silent_group.replicas.values() if it is not leader)
     asked, node = (leader, "dan") if case == "for a worker" else (other, runner.status().name)
     claimed = await ask_for_a_run(silent_group, asked, node)
-    await silent_group.until(lambda: other.status().applied_index == claimed)
+    await eventually(lambda: other.status().applied_index == claimed)
     assert len(await silent_group.digests()) == 1
 
 
@@ -111,5 +121,5 @@ async def test_the_next_heartbeat_tells_the_others_of_a_claim(group):
     leader = await group.leader()
     runner, other = (it for it in group.replicas.values() if it is not leader)
     claimed = await ask_for_a_run(group, leader, runner.status().name)
-    await group.until(lambda: other.status().applied_index >= claimed)
+    await eventually(lambda: other.status().applied_index >= claimed)
     assert len(await group.digests()) == 1

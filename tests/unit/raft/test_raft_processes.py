@@ -5,11 +5,11 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 from fleet import free_ports
+from waiting import HANG_SECONDS, wait_until
 
 MEMBER = Path(__file__).with_name("raft_member.py")
 pytestmark = pytest.mark.cluster
@@ -46,7 +46,8 @@ class Member:
 
     def ask(self, do, **fields):
         number = next(self._numbers)
-        self.process.stdin.write(json.dumps({"n": number, "do": do, **fields}) + "\n")
+        request = {"n": number, "do": do, "timeout_seconds": HANG_SECONDS, **fields}
+        self.process.stdin.write(json.dumps(request) + "\n")
         while True:
             answer = json.loads(self.process.stdout.readline())
             if answer["n"] == number:
@@ -75,13 +76,10 @@ def members(tmp_path):
 
 
 def leader_of(nodes):
-    deadline = time.monotonic() + 20
-    while time.monotonic() < deadline:
-        for node in nodes:
-            if node.ask("status")["role"] == "leader":
-                return node
-        time.sleep(0.05)
-    raise AssertionError("no leader within 20 s")
+    def leading():
+        return next((node for node in nodes if node.ask("status")["role"] == "leader"), None)
+
+    return wait_until(leading, "a leader")
 
 
 def test_what_any_node_confirmed_survives_the_death_of_the_leader(members):

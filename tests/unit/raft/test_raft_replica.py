@@ -7,9 +7,12 @@ import shutil
 import socket
 import threading
 import time
+from unittest import mock
 
 import pytest
-from replica_group import QUICK, SECRET, Group, put
+from raft_commands import put
+from replica_group import QUICK, SECRET, STEADY, Group, in_engine, set_election_timeouts
+from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
 from croncord.raft.membership import stand_alone, voters_of
@@ -19,7 +22,7 @@ from croncord.raft.solo import SoloReplica
 
 async def test_any_node_takes_a_command_and_reads_its_own_write(group):
     for name, replica in group.replicas.items():
-        outcome = await replica.propose(put(name), timeout_seconds=20)
+        outcome = await replica.propose(put(name), timeout_seconds=HANG_SECONDS)
         assert outcome.value.id == name
         assert name in replica.state.jobs
     assert len(await group.digests()) == 1
@@ -29,8 +32,8 @@ async def test_a_read_after_a_barrier_sees_what_was_confirmed_elsewhere(group):
     leader = await group.leader()
     follower = next(r for r in group.replicas.values() if r is not leader)
     for number in range(20):
-        await leader.propose(put(f"job-{number}"), timeout_seconds=20)
-        await follower.barrier(timeout_seconds=20)
+        await leader.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
+        await follower.barrier(timeout_seconds=HANG_SECONDS)
         assert f"job-{number}" in follower.state.jobs
 
 
@@ -40,7 +43,7 @@ async def test_listeners_see_every_command_in_order(group):
         replica.subscribe(lambda _i, command, _o, name=name: seen[name].append(command.job_id))
     leader = await group.leader()
     jobs = [f"job-{number}" for number in range(50)]
-    await asyncio.gather(*(leader.propose(put(job), timeout_seconds=20) for job in jobs))
+    await asyncio.gather(*(leader.propose(put(job), timeout_seconds=HANG_SECONDS) for job in jobs))
     await group.digests()
     assert all(sorted(order) == sorted(jobs) for order in seen.values())
     assert len({tuple(order) for order in seen.values()}) == 1
@@ -51,8 +54,8 @@ async def test_the_same_request_proposed_twice_is_applied_once(group):
     follower = next(r for r in group.replicas.values() if r is not leader)
     seen = []
     follower.subscribe(lambda index, *_: seen.append(index))
-    first = await follower.propose(put("once"), request_id=bytes(16), timeout_seconds=20)
-    again = await leader.propose(put("once"), request_id=bytes(16), timeout_seconds=20)
+    first = await follower.propose(put("once"), request_id=bytes(16), timeout_seconds=HANG_SECONDS)
+    again = await leader.propose(put("once"), request_id=bytes(16), timeout_seconds=HANG_SECONDS)
     assert again == first
     await group.digests()
     assert len(seen) == 1
@@ -61,10 +64,10 @@ async def test_the_same_request_proposed_twice_is_applied_once(group):
 async def test_the_group_goes_on_without_its_leader_and_takes_it_back(group):
     leader = await group.leader()
     name = leader.status().name
-    await leader.propose(put("before"), timeout_seconds=20)
+    await leader.propose(put("before"), timeout_seconds=HANG_SECONDS)
     await group.stop(name)
     other = next(iter(group.replicas.values()))
-    await other.propose(put("after"), timeout_seconds=20)
+    await other.propose(put("after"), timeout_seconds=HANG_SECONDS)
     await group.start(name)
     assert len(await group.digests()) == 1
     assert set(group.replicas[name].state.jobs) == {"before", "after"}
@@ -77,8 +80,8 @@ async def test_without_a_majority_nothing_is_confirmed_and_the_error_says_which(
     for other in others:
         await group.stop(other)
     with pytest.raises((OutcomeUnknown, NoLeader)):
-        await leader.propose(put("during"), timeout_seconds=1)
-    await group.until(lambda: leader.status().leader is None)
+        await leader.propose(put("during"), timeout_seconds=0.2)
+    await eventually(lambda: leader.status().leader is None)
     assert not leader.status().has_quorum
     with pytest.raises(NoLeader) as refusal:
         await leader.propose(put("surely-not"), timeout_seconds=0.2)
@@ -86,7 +89,7 @@ async def test_without_a_majority_nothing_is_confirmed_and_the_error_says_which(
     with pytest.raises(NoLeader):
         await leader.barrier(timeout_seconds=0.2)
     await group.start(others[0])
-    await leader.propose(put("again"), timeout_seconds=20)
+    await leader.propose(put("again"), timeout_seconds=HANG_SECONDS)
     assert "surely-not" not in leader.state.jobs
 
 
@@ -95,31 +98,39 @@ async def test_status_changes_are_told(group):
     follower = next(r for r in group.replicas.values() if r is not leader)
     told = []
     stop = follower.on_status_change(lambda status: told.append(status.leader))
-    await leader.transfer_leadership(timeout_seconds=20)
+    await leader.transfer_leadership(timeout_seconds=HANG_SECONDS)
     assert leader.status().role != "leader"
-    async with asyncio.timeout(20):
-        while not told or told[-1] in (None, leader.status().name):
-            # With timeouts this short a stalled disk can give it back: then it is handed on again.
-            await leader.transfer_leadership(timeout_seconds=20)
-            await asyncio.sleep(0.02)
+    await eventually(lambda: told and told[-1] not in (None, leader.status().name))
     stop()
 
 
 async def test_a_leader_whose_disk_takes_a_second_goes_on_leading(group, monkeypatch):
     leader = await group.leader()
     term, name = leader.status().term, leader.status().name
-    assert (await leader.propose(put("quick"))).refusal is None
-    flush, slow = os.fdatasync, []
+    assert (await leader.propose(put("quick"), timeout_seconds=HANG_SECONDS)).refusal is None
+    flush, is_slow, is_done = os.fdatasync, threading.Event(), threading.Event()
 
     def flush_slowly(descriptor):
-        if threading.current_thread().name == f"raft-{name}" and not slow:
-            slow.append(descriptor)
-            time.sleep(2 * QUICK.election_max_seconds)
+        if threading.current_thread().name == f"raft-{name}":
+            is_slow.set()
+            is_done.wait()
         flush(descriptor)
 
     monkeypatch.setattr(os, "fdatasync", flush_slowly)
-    await leader.propose(put("slow"))
-    assert slow
+    proposing = asyncio.create_task(leader.propose(put("slow"), timeout_seconds=HANG_SECONDS))
+    try:
+        await eventually(is_slow.is_set)
+        engine = leader._engine._engine
+        engine._sync_began -= 2 * STEADY.election_max_seconds  # it has lasted two timeouts now
+        followers = [it._engine._engine for it in group.replicas.values() if it is not leader]
+        for _ in range(3):
+            now = engine.now()
+            await eventually(
+                lambda now=now: all(it.last_contact > now for it in followers), "a heartbeat"
+            )
+    finally:
+        is_done.set()
+    await proposing
     assert {replica.status().term for replica in group.replicas.values()} == {term}
     assert len(await group.digests()) == 1
 
@@ -127,13 +138,13 @@ async def test_a_leader_whose_disk_takes_a_second_goes_on_leading(group, monkeyp
 async def test_a_node_joins_catches_up_by_snapshot_and_becomes_a_voter(group):
     leader = await group.leader()
     for number in range(30):
-        await leader.propose(put(f"job-{number}"), timeout_seconds=20)
+        await leader.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
     contact = {"ada": group.addresses["ada"]}
     joiner = await group.start("joe", members=contact)
-    await joiner.barrier(timeout_seconds=20)
+    await joiner.barrier(timeout_seconds=HANG_SECONDS)
     assert len(joiner.state.jobs) == 30
-    await group.until(lambda: all("joe" in r.status().members for r in group.replicas.values()))
-    await joiner.propose(put("by joe"), timeout_seconds=20)
+    await eventually(lambda: all("joe" in r.status().members for r in group.replicas.values()))
+    await joiner.propose(put("by joe"), timeout_seconds=HANG_SECONDS)
     assert len(await group.digests()) == 1
 
 
@@ -141,17 +152,17 @@ async def test_a_node_joins_by_a_snapshot_from_before_its_leader_was_a_member(tm
     group = Group(tmp_path, names=("ada",))
     ada = await group.start("ada")
     for number in range(30):
-        await ada.propose(put(f"job-{number}"), timeout_seconds=20)
+        await ada.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
     ada.take_snapshot()
-    await group.until(lambda: ada._engine._engine.log.first_index > 1)
+    await eventually(lambda: ada._engine._engine.log.first_index > 1)
     bob = await group.start("bob", members={"ada": group.addresses["ada"]})
-    await group.until(lambda: "bob" in ada.status().members)
-    await bob.remove_member("ada", timeout_seconds=20)
+    await eventually(lambda: "bob" in ada.status().members)
+    await bob.remove_member("ada", timeout_seconds=HANG_SECONDS)
     await group.stop("ada")
     shutil.rmtree(tmp_path / "ada")
     for name in ("dan", "ada"):
         joiner = await group.start(name, members={"bob": group.addresses["bob"]})
-        await joiner.barrier(timeout_seconds=20)
+        await joiner.barrier(timeout_seconds=HANG_SECONDS)
         assert joiner.state.digest() == bob.state.digest()
     for name in list(group.replicas):
         await group.stop(name)
@@ -161,8 +172,8 @@ async def test_an_observer_follows_and_never_becomes_a_voter(group):
     await group.leader()
     contact = {"ada": group.addresses["ada"]}
     observer = await group.start("obs", members=contact, joins_as="observer")
-    await observer.propose(put("by obs"), timeout_seconds=20)
-    await observer.barrier(timeout_seconds=20)
+    await observer.propose(put("by obs"), timeout_seconds=HANG_SECONDS)
+    await observer.barrier(timeout_seconds=HANG_SECONDS)
     assert observer.status().role == "observer"
     assert set(observer.status().members) == {"ada", "bob", "cyd"}
     assert "by obs" in observer.state.jobs
@@ -170,12 +181,13 @@ async def test_an_observer_follows_and_never_becomes_a_voter(group):
 
 async def test_a_leader_can_be_removed_by_any_node(group):
     await group.start("joe", members={"ada": group.addresses["ada"]})
-    await group.until(lambda: "joe" in group.replicas["ada"].status().members)
+    await eventually(lambda: "joe" in group.replicas["ada"].status().members)
     leader = (await group.leader()).status().name
     other = next(r for name, r in group.replicas.items() if name != leader)
-    await other.remove_member(leader, timeout_seconds=20)
+    await group.allow_elections()
+    await other.remove_member(leader, timeout_seconds=HANG_SECONDS)
     await group.stop(leader)
-    await other.propose(put("after"), timeout_seconds=20)
+    await other.propose(put("after"), timeout_seconds=HANG_SECONDS)
     assert leader not in other.status().members
     assert len(await group.digests()) == 1
 
@@ -183,27 +195,27 @@ async def test_a_leader_can_be_removed_by_any_node(group):
 async def test_a_wiped_node_comes_back_as_new_and_is_made_whole(group):
     leader = await group.leader()
     name = next(n for n in group.replicas if n != leader.status().name)
-    await leader.propose(put("before"), timeout_seconds=20)
+    await leader.propose(put("before"), timeout_seconds=HANG_SECONDS)
     await group.stop(name)
     for file in sorted((group.directory / name).rglob("*"), reverse=True):
         file.rmdir() if file.is_dir() else file.unlink()
     wiped = await group.start(name)
-    await wiped.barrier(timeout_seconds=20)
+    await wiped.barrier(timeout_seconds=HANG_SECONDS)
     assert "before" in wiped.state.jobs
-    await group.until(wiped._engine._engine.is_founded)
+    await eventually(wiped._engine._engine.is_founded)
 
 
 async def test_a_snapshot_lets_a_restart_forget_old_entries(group):
     leader = await group.leader()
     name = leader.status().name
     for number in range(30):
-        await leader.propose(put(f"job-{number}"), timeout_seconds=20)
+        await leader.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
     leader.take_snapshot()
-    await group.until(lambda: leader._engine._engine.log.first_index > 1)
+    await eventually(lambda: leader._engine._engine.log.first_index > 1)
     digest = leader.state.digest()
     await group.stop(name)
     again = await group.start(name)
-    await again.barrier(timeout_seconds=20)
+    await again.barrier(timeout_seconds=HANG_SECONDS)
     assert again.state.digest() == digest
 
 
@@ -213,12 +225,14 @@ async def test_the_journal_is_not_cut_before_what_follows_from_it_is_on_disk(tmp
     ada = await group.start("ada", before_snapshot=rows_are_on_disk.wait)
     try:
         for number in range(30):
-            await ada.propose(put(f"job-{number}"), timeout_seconds=20)
-        ada.take_snapshot()
-        await asyncio.sleep(0.3)
+            await ada.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
+        with mock.patch.object(ada._engine, "take_snapshot") as begin_writing:
+            ada.take_snapshot()
+            await ada.propose(put("later"), timeout_seconds=HANG_SECONDS)
+        begin_writing.assert_not_called()
         assert ada._engine._engine.log.first_index == 1
         rows_are_on_disk.set()
-        await group.until(lambda: ada._engine._engine.log.first_index > 1)
+        await eventually(lambda: ada._engine._engine.log.first_index > 1)
     finally:
         await group.stop("ada")
 
@@ -226,30 +240,28 @@ async def test_the_journal_is_not_cut_before_what_follows_from_it_is_on_disk(tmp
 async def test_a_node_with_a_damaged_snapshot_refuses_to_start(group):
     leader = await group.leader()
     name = leader.status().name
-    await leader.propose(put("job"), timeout_seconds=20)
+    await leader.propose(put("job"), timeout_seconds=HANG_SECONDS)
     leader.take_snapshot()
     path = group.directory / name / "raft" / "snapshot"
-    await group.until(path.exists)
+    await eventually(path.exists)
     await group.stop(name)
     path.write_bytes(path.read_bytes()[:-40] + bytes(40))
     with pytest.raises(StoreError, match="damaged"):
         await group.start(name)
 
 
-async def test_a_state_that_differs_stops_that_node_and_tells_its_owner(group):
+async def test_a_state_that_differs_stops_that_node_and_tells_its_owner(group, monkeypatch):
+    monkeypatch.setattr("croncord.raft.replica.DIGEST_SECONDS", 0)
     failures = []
     leader = await group.leader()
     name = next(n for n in group.replicas if n != leader.status().name)
     await group.stop(name)
     wrong = await group.start(name, on_failure=failures.append)
-    await wrong.barrier(timeout_seconds=20)
+    await wrong.barrier(timeout_seconds=HANG_SECONDS)
     wrong.state.fence += 1
     for number in range(150):
-        await leader.propose(put(f"job-{number}"), timeout_seconds=20)
-    await asyncio.sleep(1.1)
-    for number in range(150, 300):
-        await leader.propose(put(f"job-{number}"), timeout_seconds=20)
-    await group.until(lambda: failures)
+        await leader.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
+    await eventually(lambda: failures)
     assert "differs from the leader's" in failures[0].message
     with pytest.raises(NotReady, match="stopped taking part"):
         await wrong.propose(put("refused"))
@@ -279,8 +291,8 @@ async def test_a_taken_port_is_a_clear_error(tmp_path):
 async def test_a_group_of_one_needs_nobody(tmp_path):
     group = Group(tmp_path, names=("solo",))
     replica = await group.start("solo")
-    await replica.propose(put("alone"), timeout_seconds=20)
-    await replica.barrier()
+    await replica.propose(put("alone"), timeout_seconds=HANG_SECONDS)
+    await replica.barrier(timeout_seconds=HANG_SECONDS)
     assert replica.status().has_quorum
     await replica.transfer_leadership()
     await group.stop("solo")
@@ -319,19 +331,19 @@ async def test_a_cluster_grows_from_a_solo_replica(tmp_path):
     await solo.stop()
     group = Group(tmp_path, names=("ada",))
     first = await group.start("ada")
-    await first.barrier(timeout_seconds=20)
+    await first.barrier(timeout_seconds=HANG_SECONDS)
     second = await group.start("bob", members={"ada": group.addresses["ada"]})
-    await second.barrier(timeout_seconds=20)
+    await second.barrier(timeout_seconds=HANG_SECONDS)
     assert "from solo times" in second.state.jobs
-    await group.until(lambda: "bob" in first.status().members)
-    await second.propose(put("together"), timeout_seconds=20)
+    await eventually(lambda: "bob" in first.status().members)
+    await second.propose(put("together"), timeout_seconds=HANG_SECONDS)
     for name in ("bob", "ada"):
         await group.stop(name)
 
 
 async def test_one_survivor_can_be_told_to_go_on_alone(group):
     leader = await group.leader()
-    await leader.propose(put("kept"), timeout_seconds=20)
+    await leader.propose(put("kept"), timeout_seconds=HANG_SECONDS)
     await group.digests()
     for name in list(group.replicas):
         await group.stop(name)
@@ -340,11 +352,11 @@ async def test_one_survivor_can_be_told_to_go_on_alone(group):
     with pytest.raises(ConfigError, match="no voter"):
         stand_alone(group.directory / "bob", "zoe")
     alone = await group.start("bob")
-    await alone.propose(put("alone"), timeout_seconds=20)
+    await alone.propose(put("alone"), timeout_seconds=HANG_SECONDS)
     assert set(alone.state.jobs) == {"kept", "alone"}
     assert alone.status().members == ("bob",)
     joiner = await group.start("dan", members={"bob": group.addresses["bob"]})
-    await joiner.barrier(timeout_seconds=20)
+    await joiner.barrier(timeout_seconds=HANG_SECONDS)
     assert joiner.state.digest() == alone.state.digest()
 
 
@@ -352,16 +364,21 @@ async def test_a_removed_node_learns_it_and_keeps_quiet(group):
     leader = await group.leader()
     name = next(n for n in group.replicas if n != leader.status().name)
     removed = group.replicas[name]
-    await leader.remove_member(name, timeout_seconds=20)
-    await group.until(lambda: removed.status().role == "observer")
+    await set_election_timeouts(removed, QUICK)  # it finds out by asking for votes
+    await leader.remove_member(name, timeout_seconds=HANG_SECONDS)
+    await eventually(lambda: removed.status().role == "observer")
     term = leader.status().term
-    await asyncio.sleep(1.5)
+    with mock.patch.object(removed._engine._engine, "_ask_for_prevotes") as campaign:
+        await in_engine(removed, lambda engine: setattr(engine, "election_deadline", 0.0))
+        await eventually(lambda: removed._engine._engine.election_deadline or campaign.called)
+    campaign.assert_not_called()
+    await leader.barrier(timeout_seconds=HANG_SECONDS)
     assert leader.status().term == term
 
 
 async def test_a_restarted_node_has_its_state_before_it_finds_a_leader(group):
     leader = await group.leader()
-    await leader.propose(put("kept"), timeout_seconds=20)
+    await leader.propose(put("kept"), timeout_seconds=HANG_SECONDS)
     await group.digests()
     for name in list(group.replicas):
         await group.stop(name)
@@ -378,7 +395,7 @@ async def test_who_waits_is_told_when_the_node_stops(group):
     for other in [n for n in group.replicas if n != name]:
         await group.stop(other)
     waiting = asyncio.create_task(leader.propose(put("never"), timeout_seconds=600))
-    await asyncio.sleep(0.1)
+    await asyncio.sleep(0)  # the proposal is submitted in its first step
     await group.stop(name)
     with pytest.raises((OutcomeUnknown, NoLeader)):
         await waiting

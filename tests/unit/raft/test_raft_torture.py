@@ -12,25 +12,22 @@ import time
 
 import pytest
 from raft_group import agree, group
+from waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 ROUNDS = int(os.environ.get("CRONCORD_TORTURE_ROUNDS", "60"))
 
 
 async def keep_proposing(nodes, worker, confirmed, stop):
+    rng = random.Random(worker)
     for number in itertools.count():
         if stop.is_set():
             return
         job = f"w{worker}-{number}"
-        up = [node for node in nodes.values() if node.is_up]
-        if not up:
-            await asyncio.sleep(0.05)
-            continue
-        answer = await random.choice(up).ask("put", 12, id=job)
+        up = await eventually(lambda: [node for node in nodes.values() if node.is_up])
+        answer = await rng.choice(up).ask("put", 12, id=job)
         if answer["ok"]:
             confirmed.append(job)
-        else:
-            await asyncio.sleep(0.02)
 
 
 async def disturb(nodes, rng):
@@ -100,12 +97,12 @@ def busy_cores():
 
 async def leader_of(nodes):
     """Wait for the leader and for the others to have heard of it."""
-    while True:
-        answers = {name: await node.ask("status") for name, node in nodes.items()}
-        leaders = {answer.get("leader") for answer in answers.values()}
-        if len(leaders) == 1 and (name := leaders.pop()) in nodes:
-            return nodes[name]
-        await asyncio.sleep(0.1)
+
+    async def known_to_all():
+        leaders = {(await node.ask("status")).get("leader") for node in nodes.values()}
+        return len(leaders) == 1 and nodes.get(leaders.pop())
+
+    return await eventually(known_to_all, "a leader")
 
 
 @pytest.mark.parametrize("kind", ["idle", "under load"])

@@ -1,14 +1,14 @@
 """The network between nodes: who may speak, what is read, what strangers cost."""
 
 import contextlib
-import itertools
-import os
+import random
 import time
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pysyncobj.node import Node
+from waiting import wait_until
 from wire_ends import GARBAGE, READ, SECRET, dial, is_closed, turn_until
 
 from croncord.errors import ConfigError
@@ -110,7 +110,7 @@ def test_nodes_meet_at_each_step_of_changing_the_secret(ends, names, one, other,
 def test_large_messages_arrive_whole(ends):
     ada, bob = pair(ends)
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
-    entry = os.urandom(5_000_000)
+    entry = random.Random(1).randbytes(5_000_000)
     ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry]})
     assert turn_until(lambda: bob.received, ada, bob)
     assert bob.received[0][1]["entries"] == [entry]
@@ -294,11 +294,5 @@ def test_addresses():
 def test_names_are_looked_up_without_waiting():
     resolver = Resolver()
     assert resolver.resolve("127.0.0.1:80")[1] == ("127.0.0.1", 80)
-    found = None
-    for _ in itertools.repeat(None, 500):
-        found = resolver.resolve("localhost:80")
-        if found is not None:
-            break
-        time.sleep(0.01)
-    assert found is not None
+    wait_until(lambda: resolver.resolve("localhost:80"))
     resolver.close()

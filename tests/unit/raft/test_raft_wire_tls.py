@@ -1,7 +1,7 @@
 """The network between nodes under TLS: who gets in, what strangers cost, moving a cluster to it."""
 
 import logging
-import os
+import random
 import socket
 import ssl
 import time
@@ -57,7 +57,7 @@ def test_large_messages_arrive_whole_both_ways_at_once(certified):
     ada, bob = certified("ada"), certified("bob")
     introduce(ada, bob)
     assert turn_until(lambda: connected(ada, bob), ada, bob)
-    entries = [os.urandom(4_000_000) for _ in range(3)]
+    entries = [random.Random(seed).randbytes(4_000_000) for seed in range(3)]
     for entry in entries:
         ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry]})
         bob.transport.send(Node("ada"), {"type": "propose", "entries": [entry]})
@@ -186,6 +186,8 @@ def test_a_flood_of_silent_strangers_is_bounded_ends_and_keeps_nobody_busy(
     certified, monkeypatch, required
 ):
     ada = certified("ada", required=required)
+    now = time.monotonic()
+    monkeypatch.setattr(transport_module.time, "monotonic", lambda: now)
     strangers = [dial(ada) for _ in range(HANDSHAKES_MAX + 20)]
     for stranger in strangers[: HANDSHAKES_MAX // 2]:
         stranger.sendall(b"\x16\x03\x01\x02\x00\x01")
@@ -193,11 +195,10 @@ def test_a_flood_of_silent_strangers_is_bounded_ends_and_keeps_nobody_busy(
     silent = set(ada.transport._handshaking)
     assert len(silent) == HANDSHAKES_MAX
     # Nobody of them makes the poller wake up again and again.
-    begun = time.monotonic()
+    begun = time.perf_counter()
     ada.transport.poller.poll(0.2)
-    assert time.monotonic() - begun > 0.1
-    later = time.monotonic() + 10
-    monkeypatch.setattr(transport_module.time, "monotonic", lambda: later)
+    assert time.perf_counter() - begun > 0.1
+    monkeypatch.setattr(transport_module.time, "monotonic", lambda: now + 10)
     ada.transport.on_tick()
     assert not silent & ada.transport._handshaking
     for stranger in strangers:

@@ -3,6 +3,7 @@
 import asyncio
 
 from builders import node
+from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import SystemClock
 from croncord.cluster_clock import ClusterClock
@@ -20,10 +21,10 @@ async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():
         name="n1", replica=replica, clock=clock, node_reports=NodeReports(clock)
     )
     deciding = asyncio.create_task(dispatcher.run())
-    await asyncio.sleep(0.05)
+    await eventually(lambda: dispatcher._news._waiters, "the dispatcher to be idle")
     dispatcher.report_arrived()
     deciding.cancel()
-    done, _ = await asyncio.wait([deciding], timeout=5)
+    done, _ = await asyncio.wait([deciding], timeout=HANG_SECONDS)
     assert done == {deciding}
     await replica.stop()
 
@@ -49,8 +50,8 @@ async def test_a_dispatcher_assigns_along_with_a_request_until_it_is_stopped():
     await replica.propose(PutJob(at=now, job_id="job", spec=spec, next_due=None))
     asked = TriggerRun(at=now, job_id="job", run_id="run")
     deciding = asyncio.create_task(dispatcher.run())
-    await asyncio.sleep(0.05)
-    during = replica.what_follows(asked)
+    await asyncio.sleep(0)  # it registers with the replica in its first step
+    during = await eventually(lambda: replica.what_follows(asked))
     deciding.cancel()
     await asyncio.wait([deciding])
     (assigned,) = during  # the state is at level 1 yet

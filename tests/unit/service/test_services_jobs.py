@@ -1,11 +1,13 @@
 """What people do with jobs, through the services."""
 
 import asyncio
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
-from sample_services import ADMIN, OPERATOR, VIEWER
+from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
+from waiting import eventually
 
+from croncord.clock import ManualClock
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
 from croncord.service.job_order import KEPT
 from croncord.state.commands import DecideTicks, JobDecisions
@@ -182,15 +184,23 @@ async def test_a_schedule_begins_at_start_at_and_ends_before_end_at(office):
     assert over["next_run"] is None
 
 
-async def test_a_change_of_timing_waits_until_what_was_due_is_decided(office):
+@pytest.fixture
+async def manual_office():
+    with fast_directory() as path:
+        office = await Office.open(path, clock=ManualClock(datetime(2026, 3, 1, tzinfo=UTC)))
+        yield office
+        await office.close()
+
+
+async def test_a_change_of_timing_waits_until_what_was_due_is_decided(manual_office):
+    office = manual_office
     made = await office.job(schedule="@every 1s")
     job = office.replica.state.jobs[made["id"]]
-    while office.clock.now() < job.next_due:
-        await asyncio.sleep(0.05)
+    await office.clock.advance((job.next_due - office.clock.now()).total_seconds())
     patching = asyncio.create_task(
         office.services.jobs.patch(ADMIN, "backup", {"schedule": "30 2 * * *"})
     )
-    await asyncio.sleep(0.02)
+    await eventually(lambda: office.clock._sleepers or patching.done(), "a pause before a retry")
     assert not patching.done()
     decided = JobDecisions(
         job_id=job.id,
@@ -200,6 +210,7 @@ async def test_a_change_of_timing_waits_until_what_was_due_is_decided(office):
         decisions=(),
     )
     await office.do(DecideTicks(at=office.clock.now(), term=1, jobs=(decided,)))
+    await office.clock.advance(1)
     assert (await patching)["schedule"] == "30 2 * * *"
 
 

@@ -248,7 +248,7 @@ class SomePeers:
         if name == "n3":
             raise Unreachable("n3 does not answer")
         if name == "n4":
-            await asyncio.sleep(3600)
+            await asyncio.Event().wait()
         if name == "n2":
             return LogStatus(size=99, complete=False, info=LogInfo(bytes=42, lines=3))
         return None

@@ -6,6 +6,7 @@ import json
 
 import pytest
 from sample_services import STDERR
+from waiting import eventually
 
 BINARY = bytes(range(256)) + b"\r\n\xff\xfe\0\n"
 
@@ -222,9 +223,12 @@ async def test_a_reader_that_leaves_ends_its_stream(door):
     await door.office.write(run_id, b"first\n")
     assert await answer.content.readexactly(6) == b"first\n"
     answer.close()
-    while len(asyncio.all_tasks()) > before:
+
+    async def has_ended():
         await door.office.write(run_id, b"more\n")
-        await asyncio.sleep(0.01)
+        return len(asyncio.all_tasks()) <= before
+
+    await eventually(has_ended, "the stream to end")
 
 
 async def test_streams_end_when_the_application_shuts_down(door):

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 from sample_services import ADMIN
+from waiting import eventually
 
 from croncord.service.throttle import SHARED_FREE_FAILURES
 from croncord.state.snapshot import encode_state
@@ -56,8 +57,7 @@ async def test_a_post_starts_the_job_with_values(door, body):
 async def test_a_pipeline_gets_the_result_in_the_same_call(door):
     path, _ = await make(door)
     asked = asyncio.create_task(start(door, path, params={"wait": "600"}))
-    while not open_runs(door):
-        await asyncio.sleep(0.01)
+    await eventually(lambda: open_runs(door))
     run = open_runs(door)[0].id
     await door.office.launch(run)
     await door.office.finish(run, "failed")

@@ -11,6 +11,7 @@ import json
 import pytest
 from access_table import CALLERS, ROW_OF, TEAM_OPERATOR, TEAM_VIEWER, answer, is_by_job
 from test_api_table import WORKS, address
+from waiting import HANG_SECONDS
 
 from croncord.errors import Forbidden
 from croncord.web.api.table import ENDPOINTS
@@ -200,7 +201,7 @@ async def test_events_tell_of_jobs_in_reach_only(two_teams):
     await office.services.jobs.pause(await admin(two_teams), "ours")
     await office.services.jobs.delete(await admin(two_teams), "ours")
     text = ""
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(HANG_SECONDS):
         while '"deleted"' not in text:
             text += (await answer.content.readline()).decode()
     answer.close()

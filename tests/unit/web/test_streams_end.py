@@ -6,6 +6,7 @@ import logging
 import aiohttp
 import pytest
 from sample_services import ADMIN
+from waiting import HANG_SECONDS
 from web_clients import door_to
 
 TEAM_A = [{"role": "viewer", "tags": ["team-a"]}]
@@ -13,7 +14,7 @@ TEAM_A = [{"role": "viewer", "tags": ["team-a"]}]
 
 async def rest_of(answer):
     """Read to the end of a stream, which may be a broken connection."""
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(HANG_SECONDS):
         try:
             return (await answer.content.read()).decode()
         except aiohttp.ClientPayloadError:  # broken off: a reader can tell it from a whole answer

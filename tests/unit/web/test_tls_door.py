@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import logging
-import os
+import random
 import socket
 import ssl
 
@@ -14,6 +14,7 @@ from certificates import NOW, STRANGER, node_tls, write_files
 from hypothesis import given
 from hypothesis import strategies as st
 from peer_server import free_port
+from waiting import HANG_SECONDS
 
 from croncord.errors import ConfigError
 from croncord.tls.caller import NODE_PROTOCOL
@@ -30,7 +31,9 @@ def hello(*protocols):
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="n1").do_handshake()
-    return outgoing.read()
+    sent = outgoing.read()
+    # Its random bytes and its session id are fixed, so that every run tests the same beginning.
+    return sent[:11] + bytes(32) + sent[43:44] + bytes(sent[43]) + sent[44 + sent[43] :]
 
 
 @pytest.mark.parametrize(
@@ -172,7 +175,7 @@ async def test_a_renewed_certificate_is_shown_to_the_next_caller(door, tmp_path)
 
 async def is_closed(reader):
     with contextlib.suppress(ConnectionResetError):
-        return await asyncio.wait_for(reader.read(), 5) is not None
+        return await asyncio.wait_for(reader.read(), HANG_SECONDS) is not None
     return True
 
 
@@ -182,13 +185,14 @@ async def is_closed(reader):
         b"\x00" * 100,
         b"\x80\x00\x00\x00",
         b"\x16\x03\x01\x00\x05hello",
-        b"\x16\x03\x01\x20\x00" + os.urandom(9000),
+        b"\x16\x03\x01\x20\x00" + random.Random(1).randbytes(9000),
         b"\x15\x03\x03\x00\x02\x02\x28",
         b"SSH-2.0-OpenSSH_9.2\r\n",
-        hello()[:100] + os.urandom(2000),
+        hello()[:100] + random.Random(2).randbytes(2000),
     ],
 )
-async def test_garbage_is_let_go_without_a_word_in_the_log(door, garbage, caplog):
+async def test_garbage_is_let_go_without_a_word_in_the_log(door, garbage, caplog, monkeypatch):
+    monkeypatch.setattr(tls_listener, "HANDSHAKE_SECONDS", 600)  # the garbage ends it, not this
     caplog.set_level(logging.INFO)
     port, tls = await door()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
