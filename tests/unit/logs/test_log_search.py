@@ -2,9 +2,11 @@
 
 import re
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from log_material import a_key, end, err, numbered, out, store_at, write
+from waiting import HANG_SECONDS
 
 from croncord.frames import STDOUT, encode_frame
 from croncord.logs import search
@@ -14,6 +16,13 @@ from croncord.ports import SearchOrder
 
 KEY = a_key()
 OTHER = a_key("other")
+
+
+@pytest.fixture(autouse=True)
+def no_search_times_out(monkeypatch):
+    """Keep the time limits out of reach of a busy machine; a test of a limit sets its own."""
+    monkeypatch.setattr(search, "BUDGET_SECONDS", HANG_SECONDS)
+    monkeypatch.setattr(search, "PATIENCE_SECONDS", HANG_SECONDS)
 
 
 def order(pattern, *, keys=(KEY,), regex=False, stream="", limit=100, after=-1):
@@ -74,6 +83,7 @@ async def test_what_is_not_here_is_said_and_the_rest_is_searched(tmp_path):
 
 
 async def test_an_expression_that_takes_for_ever_is_ended(tmp_path, monkeypatch):
+    monkeypatch.setattr(search, "BUDGET_SECONDS", 0.3)
     monkeypatch.setattr(search, "PATIENCE_SECONDS", 0.3)
     async with store_at(tmp_path) as store:
         await write(store, KEY, out("a" * 60 + "!\n"))

@@ -1,5 +1,6 @@
 import pytest
-from replica_group import QUICK, Group
+from replica_group import Group, in_engine
+from waiting import eventually
 from wire_ends import SECRET, End
 
 
@@ -20,9 +21,11 @@ def ends():
 async def group(tmp_path):
     made = Group(tmp_path)
     for name in list(made.addresses):
-        founder = await made.start(name)
-        # A new node waits two election timeouts in case it voted before its disk was wiped.
-        founder._engine._engine.born_at -= 2 * QUICK.election_max_seconds
+        await made.start(name)
+    # The first election would otherwise wait for two election timeouts.
+    engines = [replica._engine._engine for replica in made.replicas.values()]
+    await eventually(lambda: all(engine.is_founded() for engine in engines))
+    await in_engine(made.replicas["ada"], lambda engine: setattr(engine, "election_deadline", 0.0))
     yield made
     for name in list(made.replicas):
         await made.stop(name)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import logging
 import random
 import socket
@@ -23,6 +24,7 @@ from croncord.web.listen import listen
 from croncord.web.protocol_sniff import HELLO_BYTES_MAX, read_greeting
 
 
+@functools.cache
 def hello(*protocols):
     """Return the first bytes of a real TLS client."""
     context = ssl.create_default_context()
