@@ -10,7 +10,7 @@ from croncord.domain.level import LEVEL
 
 pytestmark = pytest.mark.cluster
 
-EACH_RELEASE = pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
+*OLDER, NEWEST = releases()
 NOW = None
 """The present code."""
 
@@ -30,39 +30,46 @@ def to_upgrade(node) -> list[str]:
     return [each["name"] for each in node.get("/api/v1/cluster")["level"]["nodes_below"]]
 
 
-@EACH_RELEASE
+@pytest.mark.parametrize(
+    "release", [*OLDER, pytest.param(NEWEST, marks=pytest.mark.smoke)], ids=lambda it: it.name
+)
 def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     first, second = fleet.followers()
     old_leader = fleet.leader()
     fleet.restart(first, NOW)
-    fleet.lead(old_leader, second)
+    fleet.check_on_time(old_leader, second)
     fleet.use(first, second)
     fleet.restart(old_leader, NOW)
-    fleet.lead(first, old_leader)
+    fleet.check_on_time(first, old_leader)
     fleet.use(second, old_leader)
     fleet.restart(second, NOW)
     fleet.use(second)
     wait_for(lambda: level(second) == LEVEL, PATIENCE, "the new level")
+    fleet.check_on_time(*fleet.nodes)
     fleet.finish()
     fleet.check_states()
 
 
-@EACH_RELEASE
+@pytest.mark.parametrize("release", releases(), ids=lambda it: it.name)
 def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet, release):
     first, second = fleet.followers()
     old_leader = fleet.leader()
     fleet.restart(first, NOW)
     first.post("/api/v1/cluster/hold-level")
+    fleet.check_on_time(old_leader, second)
     fleet.restart(old_leader, NOW)
-    fleet.lead(first, old_leader)
+    fleet.check_on_time(first, old_leader)
     wait_for(lambda: to_upgrade(first) == [second.name], PATIENCE, "the last old node to be named")
     fleet.restart(second, NOW)
+    fleet.check_on_time(*fleet.nodes)
     fleet.use(second)
     assert (level(second), to_upgrade(second)) == (release.level, [])
     fleet.restart(first, release)
+    fleet.check_on_time(second, old_leader)
     fleet.use(first, second)
     fleet.restart(old_leader, release)
     fleet.restart(second, release)
+    fleet.check_on_time(*fleet.nodes)
     fleet.use(second)
     fleet.finish()
     fleet.check_states()

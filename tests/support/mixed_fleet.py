@@ -1,5 +1,6 @@
 """A cluster whose nodes run different releases, with work going on in it, and people who use it."""
 
+import re
 import signal
 from collections import Counter
 from datetime import UTC, datetime, timedelta
@@ -23,6 +24,8 @@ from croncord.state.state import ClusterState
 PATIENCE = 120
 OUTPUT = [str(number) for number in range(1, 3001)]
 """What the long script writes once it may end."""
+ON_TIME_RUNS = 4
+"""So many scheduled runs in a row must start within their own second, in each phase."""
 
 
 def jobs(witness: Path, flag: Path) -> list[dict]:
@@ -52,7 +55,7 @@ def jobs(witness: Path, flag: Path) -> list[dict]:
         },
         {
             "name": "tick",
-            "script": f'echo "$CRONCORD_NOMINAL_TIME" >> {witness}\n',
+            "script": f'echo "$CRONCORD_NOMINAL_TIME $EPOCHREALTIME" >> {witness}\n',
             "schedule": "* * * * * *",
             "misfire": {"policy": "run_all"},
         },
@@ -103,6 +106,36 @@ class MixedFleet(Fleet):
             return leader in nodes
 
         wait_for(leads, PATIENCE, "another leader")
+
+    def check_on_time(self, *leaders: FleetNode) -> None:
+        """Wait until `tick` starts every second, on time, while one of these nodes leads.
+
+        Only scheduled times from now on count, so runs that are made up for later prove nothing. A
+        busy machine can break a series; a leader that does not schedule never completes one.
+        """
+        since = datetime.now(UTC)
+        deciders = {f"node:{node.name}" for node in leaders}
+
+        def has_series() -> bool:
+            for node in self.alive():
+                assert not re.findall(r"could not decide.*This needs.*", node.log.read_text())
+            self.lead(*leaders)
+            starts = dict(self._launches())
+            on_time = {
+                due.timestamp()
+                for row in self.alive()[0].get("/api/v1/runs?job=tick&limit=20")["items"]
+                if (due := datetime.fromisoformat(row["nominal_time"])) > since
+                and row["decided_by"] in deciders
+                and abs(starts.get(row["nominal_time"], 0) - due.timestamp()) < 1
+            }
+            return any(all(at + n in on_time for n in range(ON_TIME_RUNS)) for at in on_time)
+
+        wait_for(has_series, PATIENCE, f"runs on time under {sorted(deciders)}")
+
+    def _launches(self) -> list[tuple[str, float]]:
+        """Return what the scripts of `tick` wrote: their scheduled time and when they ran."""
+        lines = self._witness.read_text().splitlines() if self._witness.exists() else []
+        return [(due, float(ran)) for due, ran in map(str.split, lines)]
 
     def settle(self) -> None:
         """Give the cluster its jobs, people and channels, and have it work."""
@@ -216,7 +249,7 @@ class MixedFleet(Fleet):
         self.alive()[0].post("/api/v1/jobs/tick/pause")
         rows = wait_for(self._ended_ticks, PATIENCE, "the last ticks")
         ran = Counter(row["nominal_time"] for row in rows if row["state"] == "succeeded")
-        written = Counter(self._witness.read_text().split())
+        written = Counter(due for due, _ in self._launches())
         assert written == ran
         assert set(written.values()) == {1}
         first, last = (datetime.fromisoformat(it(written)) for it in (min, max))
