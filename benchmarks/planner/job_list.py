@@ -21,6 +21,7 @@ from croncord.raft.solo import SoloReplica
 from croncord.service.caller import Caller
 from croncord.service.given_files import GivenFilesService
 from croncord.service.jobs import JobService
+from croncord.service.patterns import PatternChecker
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -43,7 +44,14 @@ async def page_times(state: ClusterState, where: dict[str, Any], pages: int) -> 
         cast("RunService", None),
         cast("GivenFilesService", None),
     )  # a list asks for neither
-    jobs = JobService(StateClient(replica, SystemClock()), runs, None, tuple, given_files=files)
+    jobs = JobService(
+        StateClient(replica, SystemClock()),
+        runs,
+        None,
+        tuple,
+        given_files=files,
+        patterns=PatternChecker(),
+    )
     times, cursor = [], ""
     for _ in range(pages):
         begun = time.process_time()

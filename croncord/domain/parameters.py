@@ -1,11 +1,11 @@
 """Parameters of a job: which declarations make sense, and which answers count. Pure.
 
-Whether a text fits its `pattern` is looked up in `croncord.service.run_values`: that can take any time.
+Compiling or matching a `pattern` can take minutes, so nodes do both in `croncord.service.patterns`.
 """
 
 import re
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime
 from typing import Any, Final
 
@@ -25,6 +25,9 @@ _DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _BOOLEANS: Final = {"true": "true", "yes": "true", "on": "true", "1": "true"} | dict.fromkeys(
     ("false", "no", "off", "0"), "false"
 )
+
+PatternCheck = Callable[[str], str]
+"""Returns the error message for a regular expression, or an empty text if it is valid."""
 
 
 def as_text(value: Any) -> Any:
@@ -121,7 +124,7 @@ def preset_values(spec: JobSpec) -> list[tuple[Parameter, str]]:
     ]
 
 
-def declaration_errors(spec: JobSpec) -> Iterator[FieldError]:
+def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[FieldError]:
     """Yield what is wrong with the parameters of a job."""
     names = [parameter.name for parameter in spec.parameters]
     for index, parameter in enumerate(spec.parameters):
@@ -134,7 +137,7 @@ def declaration_errors(spec: JobSpec) -> Iterator[FieldError]:
         for other in ("environment", "secrets"):
             if parameter.name in getattr(spec, other):
                 yield FieldError(field, f"stands in `{other}` too: keep one of them")
-        yield from _own_errors(parameter, field)
+        yield from _own_errors(parameter, field, check_pattern)
         yield from _schedule_errors(spec, parameter, f"{field}.by_schedule")
         if (
             parameter.required
@@ -148,7 +151,9 @@ def declaration_errors(spec: JobSpec) -> Iterator[FieldError]:
             )
 
 
-def _own_errors(parameter: Parameter, field: str) -> Iterator[FieldError]:
+def _own_errors(
+    parameter: Parameter, field: str, check_pattern: PatternCheck
+) -> Iterator[FieldError]:
     kind = parameter.kind
     if kind == "choice" and not parameter.choices:
         yield FieldError(f"{field}.choices", "are missing: a choice needs some")
@@ -166,8 +171,8 @@ def _own_errors(parameter: Parameter, field: str) -> Iterator[FieldError]:
             yield FieldError(f"{field}.default", str(error))
     if parameter.pattern and kind not in {"text", "secret"}:
         yield FieldError(f"{field}.pattern", f"is for the kinds text and secret, not for {kind}")
-    elif parameter.pattern and (wrong := _pattern_error(parameter.pattern)):
-        yield FieldError(f"{field}.pattern", f"is no regular expression: {wrong}")
+    elif parameter.pattern and (wrong := check_pattern(parameter.pattern)):
+        yield FieldError(f"{field}.pattern", wrong)
 
 
 def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterator[FieldError]:
@@ -185,13 +190,19 @@ def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterato
             yield FieldError(field, str(error))
 
 
-def _pattern_error(pattern: str) -> str:
+def compile_error(pattern: str) -> str:
+    """Check a pattern by compiling it in this process, without a time limit. Not for nodes."""
     try:
         with warnings.catch_warnings(action="ignore"):
             re.compile(pattern)
-    except (re.error, OverflowError, RecursionError) as error:
-        return str(error)
+    except (re.error, ValueError, OverflowError, RecursionError) as error:
+        return not_a_pattern(str(error))
     return ""
+
+
+def not_a_pattern(reason: str) -> str:
+    """Return the error message for a pattern that `re` rejects for that reason."""
+    return f"is no regular expression: {reason}"
 
 
 def _starts_by_itself(spec: JobSpec, parameter: Parameter) -> str:

@@ -17,7 +17,12 @@ from croncord.domain.deadline import deadline
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.locks import name_and_places
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
-from croncord.domain.parameters import declaration_errors, with_plain_defaults
+from croncord.domain.parameters import (
+    PatternCheck,
+    compile_error,
+    declaration_errors,
+    with_plain_defaults,
+)
 from croncord.domain.written_fields import plain_fields
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
@@ -28,6 +33,8 @@ ENVIRONMENT_ENTRIES_MAX = 500
 ENVIRONMENT_BYTES_MAX = 512 * 1024
 VARIABLE_BYTES_MAX = 128 * 1024 - 1
 """Linux refuses to start a program with a longer NAME=value."""
+ENTRIES_MAX = 10_000
+"""Entries in all lists and objects of a job together; 30 parameters with all choices have 5,000."""
 
 READ_ONLY = frozenset(
     {
@@ -61,7 +68,25 @@ _BOM = "\ufeff"
 
 
 def read_job(fields: Mapping[str, Any]) -> JobSpec:
-    """Build the spec of a job from its JSON object; raises Invalid naming every wrong field."""
+    """Build the spec of a job from its JSON object; raises Invalid naming every wrong field.
+
+    This compiles the job's patterns in this process. Nodes use `croncord.service.patterns` instead.
+    """
+    spec = read_job_fields(fields)
+    check_consistency(spec, compile_error)
+    return spec
+
+
+def read_job_without_patterns(fields: Mapping[str, Any]) -> JobSpec:
+    """Like `read_job`, for a job whose patterns were checked before or will be checked later."""
+    spec = read_job_fields(fields)
+    check_consistency(spec, lambda _pattern: "")
+    return spec
+
+
+def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
+    """First step of `read_job`: check each field by itself. Raises Invalid."""
+    _check_size(fields)
     tidy = plain_fields({n: value for n, value in fields.items() if n not in READ_ONLY})
     if isinstance(tidy.get("script"), str):
         tidy["script"] = tidy_script(tidy["script"])
@@ -76,7 +101,7 @@ def read_job(fields: Mapping[str, Any]) -> JobSpec:
         raise Invalid(errors)
     tidy.setdefault("schedule", ["@manual"])
     spec = msgspec.convert(tidy, JobSpec)
-    spec = msgspec.structs.replace(
+    return msgspec.structs.replace(
         spec,
         tags=tuple(dict.fromkeys(spec.tags)),
         secrets=tuple(dict.fromkeys(spec.secrets)),
@@ -84,10 +109,27 @@ def read_job(fields: Mapping[str, Any]) -> JobSpec:
         start_at=spec.start_at and utc_milliseconds(spec.start_at),
         end_at=spec.end_at and utc_milliseconds(spec.end_at),
     )
-    errors += _contradictions(spec)
-    if errors:
+
+
+def check_consistency(spec: JobSpec, check_pattern: PatternCheck) -> None:
+    """Second step of `read_job`: check the fields against each other. Raises Invalid."""
+    if errors := list(_contradictions(spec, check_pattern)):
         raise Invalid(errors)
-    return spec
+
+
+def _check_size(fields: Mapping[str, Any]) -> None:
+    """Reject huge lists by their length, before their entries are validated one by one."""
+    left = ENTRIES_MAX
+    for name, value in fields.items():
+        pending = [value]
+        while pending:
+            item = pending.pop()
+            if isinstance(item, dict | list | tuple):
+                left -= len(item)
+                if left < 0:
+                    message = f"is too large: a job may have at most {ENTRIES_MAX} entries in all"
+                    raise Invalid([FieldError(str(name)[:64], message)])
+                pending += item.values() if isinstance(item, dict) else item
 
 
 def tidy_script(text: str) -> str:
@@ -249,12 +291,12 @@ def _user_errors(user: str) -> Iterator[FieldError]:
         yield FieldError("user", "must be the name of a user of the machine, such as www-data")
 
 
-def _contradictions(spec: JobSpec) -> Iterator[FieldError]:
+def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[FieldError]:
     if spec.start_at and spec.end_at and spec.end_at <= spec.start_at:
         yield FieldError("end_at", "must be after start_at")
     if both := next((name for name in spec.secrets if name in spec.environment), None):
         yield FieldError("secrets", f"{both} is a variable of `environment` too")
-    yield from declaration_errors(spec)
+    yield from declaration_errors(spec, check_pattern)
     names = [name_and_places(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
         yield FieldError("locks", f"names {twice} twice")

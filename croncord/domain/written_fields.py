@@ -16,6 +16,7 @@ from croncord.schedule import as_typed, instant_in
 from croncord.typed_text import seconds_in
 
 _SPANS: Final = tuple(name.rpartition(".")[::2] for name in fields_of_kind(Kind.SPAN))
+_SPAN_CHARACTERS_MAX: Final = 200
 
 
 def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -23,7 +24,8 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
     plain = dict(fields)
     for group, name in _SPANS:
         holder = plain.get(group) if group else plain
-        if isinstance(holder, Mapping) and isinstance(text := holder.get(name), str):
+        text = holder.get(name) if isinstance(holder, Mapping) else None
+        if holder and isinstance(text, str) and len(text) <= _SPAN_CHARACTERS_MAX:
             with contextlib.suppress(ValueError):
                 plain |= _put(group, holder, name, seconds_in(text))
     for name in ("start_at", "end_at"):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from croncord.crontab import Assignment, Entry, Line, Refusal, describe, job_fields, read_crontab
 from croncord.domain.model import JobSpec
-from croncord.domain.validation import read_job
+from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import Invalid
 from croncord.importing.crontab_origin import Crontab, Home, origin_of
 from croncord.importing.plan import JobChange
@@ -108,7 +108,7 @@ def read_lines(
 
 def _take(item: ImportedLine, fields: dict[str, Any], source: str) -> None:
     try:
-        spec = read_job(fields)
+        spec = read_job_without_patterns(fields)
     except Invalid as e:
         item.refusal = e.message
     else:

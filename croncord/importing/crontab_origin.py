@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from croncord.crontab import Cron, Entry, Line, read_crontab
 from croncord.crontab.names import stem_of
 from croncord.domain.model import JobSpec, Origin, script_sha256
-from croncord.domain.validation import READ_ONLY, read_job
+from croncord.domain.validation import READ_ONLY, read_job_without_patterns
 
 UNNAMED: Final = "crontab"
 """What one is called that came through a pipe, and its place if nobody says whose it is."""
@@ -218,7 +218,7 @@ def updated(wanted: JobSpec, known: Known) -> tuple[JobSpec, list[str]]:
     The script is its digest where it is one of those.
     """
     fields = {name: value for name, value in known.job.items() if name not in READ_ONLY}
-    now = read_job({**fields, "script": known.job["script_sha256"]})
+    now = read_job_without_patterns({**fields, "script": known.job["script_sha256"]})
     changed = _changed_here(now, wanted, _origin(known.job).get("imported"))
     taken = {name: getattr(wanted, name) for name in _TOLD if name not in changed}
     listed = _listed(wanted)

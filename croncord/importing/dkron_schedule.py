@@ -31,6 +31,8 @@ _WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _ITEM = re.compile(r"(\*|\?|[a-z0-9]+)(?:-([a-z0-9]+))?(?:/([0-9]+))?")
 _UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _DURATION = re.compile(r"(\d+\.?\d*|\.\d+)(h|ms|us|µs|ns|m|s)")
+_DURATION_CHARACTERS_MAX = 64
+"""Searching a text for `_DURATION` takes cubic time."""
 _DAY, _WEEKDAY = 3, 5
 
 
@@ -98,7 +100,7 @@ def _once(word: str, rest: str, timezone: str) -> Kept:
 def go_seconds(text: str) -> float:
     """Return the seconds of a Go duration such as `1h30m10s`. Raises Refused."""
     text = text.strip()
-    parts = list(_DURATION.finditer(text))
+    parts = list(_DURATION.finditer(text[:_DURATION_CHARACTERS_MAX]))
     if not parts or "".join(part[0] for part in parts) != text:
         raise Refused(f"{text!r} is not a duration such as 1h30m")
     return sum(float(part[1]) * _UNITS[part[2]] for part in parts)

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from croncord.domain.model import JobSpec
 from croncord.domain.ticks import ticks_after
-from croncord.domain.validation import read_job
+from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import Invalid
 from croncord.importing.crontab_origin import digest_of, is_imported
 from croncord.importing.found import Found
@@ -72,7 +72,7 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
     if paused and not fields["paused"]:
         fields |= {"paused": True, "origin": {**fields["origin"], "imported": _WAITS}}
     try:
-        item.spec = read_job(fields)
+        item.spec = read_job_without_patterns(fields)
     except Invalid as error:
         item.refusal = error.message
         return item

@@ -3,6 +3,7 @@
 import json
 import re
 import tomllib
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal
 
@@ -11,8 +12,8 @@ from croncord.importing.yaml_text import parse_yaml
 
 TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "toml", "json"]
 
-_YAML: Final = re.compile(r"(?:---\s*\n)?\s*(?:#.*\n\s*)*(?:jobs:\s*\n|-?\s*name:\s)")
-_TOML: Final = re.compile(r"^\s*(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
+_YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+)*+(?:jobs:\s*\n|-?\s*+name:\s)")
+_TOML: Final = re.compile(r"^[^\S\n]*+(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
 _CRONICLE: Final = re.compile(r"^global/schedule", re.MULTILINE)
 _TIMES: Final = r"(?:@[a-z]+|(?:[\d*][^\s=]*[ \t]+){3}[\w*][^\s=]*[ \t]+[\w*][^\s=]*)"
 _AS_ROOT: Final = re.compile(rf"^[ \t]*{_TIMES}[ \t]+root[ \t]+\S", re.MULTILINE)
@@ -82,8 +83,7 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Refuse a name that stands twice, as TOML and YAML do; the last one would win."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        names = [name for name, _ in pairs]
-        twice = next(name for name in names if names.count(name) > 1)
+        twice = next(name for name, n in Counter(name for name, _ in pairs).items() if n > 1)
         place = f", in {fields['name']!r}" if "name" in fields else ""
         raise ValueError(f"{twice!r} stands twice{place}")
     return fields

@@ -9,7 +9,7 @@ import msgspec
 
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, script_sha256
-from croncord.domain.validation import READ_ONLY, composed, read_job
+from croncord.domain.validation import READ_ONLY, composed, read_job_without_patterns
 from croncord.errors import FieldError, Invalid
 
 ChangeKind = Literal["create", "update", "delete", "unchanged"]
@@ -92,7 +92,7 @@ def merged(
     after = {**before, **write_fields({name: getattr(spec, name) for name in said})}
     after["script"] = script_sha256(spec.script)
     kind: ChangeKind = "unchanged" if after == before else "update"
-    return kind, read_job({**after, "script": spec.script}), job["version"]
+    return kind, read_job_without_patterns({**after, "script": spec.script}), job["version"]
 
 
 def listed_fields(job: dict[str, Any]) -> dict[str, Any]:
@@ -102,7 +102,7 @@ def listed_fields(job: dict[str, Any]) -> dict[str, Any]:
     script is there as its digest.
     """
     said = {k: v for k, v in job.items() if k not in READ_ONLY}
-    fields = _fields(read_job({**said, "script": ":"}))
+    fields = _fields(read_job_without_patterns({**said, "script": ":"}))
     fields["script"] = job["script_sha256"]
     return fields
 

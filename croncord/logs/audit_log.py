@@ -27,8 +27,8 @@ from croncord.logs.keys import day_of, pack_number, with_check, without_check
 
 KEPT_DAYS: Final = 400
 """Entries older than that are deleted: a year and what an auditor is late."""
-STEPS_MAX: Final = 20_000
-"""A page gives up after so many entries, about a tenth of a second, with what it has."""
+STEPS_MAX: Final = 1000
+"""A page gives up after so many entries, a few milliseconds, with what it has."""
 PAGE_ENTRIES: Final = 500
 """What another node gets at a time."""
 _SWEEP_SECONDS: Final = 6 * 3600.0

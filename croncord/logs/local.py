@@ -23,6 +23,7 @@ from croncord.logs.recovery import recover, try_to_recover
 from croncord.logs.start_check import check_before_open, mark_closed, mark_open
 from croncord.logs.tally import Tally, is_same_output
 from croncord.logs.writer import RETRY_SECONDS, GroupWriter
+from croncord.pacing import checkpoint
 from croncord.ports import LogKey, LogStatus
 
 ROOM_BYTES: Final = 32 * 1024 * 1024
@@ -216,6 +217,7 @@ class LocalLogs(HeldLogs):
         without `may_drop`. Raises Conflict when bytes before these are missing or the output is
         sealed, NotFound when it was not begun.
         """
+        await checkpoint()  # feeders append in a loop, and usually there is nothing to wait for
         while self._live.unwritten_bytes > self._room_bytes and self.failure is None:
             self._writer.kick()
             await asyncio.sleep(_ROOM_POLL_SECONDS)

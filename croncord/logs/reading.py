@@ -11,6 +11,7 @@ from croncord.frames import STDERR, STDOUT, SYSTEM, Frame, decode_frames, shown
 from croncord.logs.held import READ_BYTES
 from croncord.logs.local import LocalLogs
 from croncord.logs.tally import output_bytes
+from croncord.pacing import checkpoint
 from croncord.ports import LogChunk, LogKey
 
 COALESCE_SECONDS: Final = 0.002
@@ -31,6 +32,7 @@ async def local_frames(
     Invalid when no frame begins at `offset`.
     """
     while True:
+        await checkpoint()  # a piece from memory or from the index comes without waiting
         data = await logs.piece(key, offset)
         if data:
             offset += len(data)

@@ -8,10 +8,13 @@ answered with the offsets of the matching lines' beginnings, four bytes each.
 
 import re
 import resource
+import signal
 import struct
 import sys
 
 MEMORY_BYTES = 512 * 1024 * 1024
+CPU_SECONDS = 10
+"""For one text. The daemon kills this process earlier, unless it has died itself."""
 HITS_MAX = 1000
 _SIZE = struct.Struct(">I")
 
@@ -46,6 +49,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
     pattern = re.compile(_read() or b"", re.MULTILINE)
     while (text := _read()) is not None:
+        signal.setitimer(signal.ITIMER_PROF, CPU_SECONDS)
         starts = matching_lines(pattern, text)
         answer = b"".join(map(_SIZE.pack, starts))
         sys.stdout.buffer.write(_SIZE.pack(len(answer)) + answer)

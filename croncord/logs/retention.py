@@ -32,6 +32,7 @@ from croncord.logs.keys import day_of, day_start
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import first_id, stored_bytes
 from croncord.logs.local import DELETED_AT_ONCE, LocalLogs
+from croncord.pacing import checkpoint
 from croncord.ports import LogKey, RunFilter
 
 PASS_SECONDS: Final = 60.0
@@ -205,6 +206,7 @@ class Retention:
         if not self._kept:
             jobs |= set(await self._local.in_thread(self._ledger.job_ids))
         for job_id in jobs:
+            await checkpoint()
             keep = self._keep.of(told.get(job_id))
             runs, never_started, size = self._kept.get(job_id, (0, 0, 0))
             never_started += idle[job_id]

@@ -22,6 +22,7 @@ from croncord.frames import STDERR, STDOUT, decode_frames
 from croncord.logs import regex_worker
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import local_frames
+from croncord.pacing import checkpoint
 from croncord.ports import LogKey, SearchAnswer, SearchHit, SearchOrder
 
 BUDGET_SECONDS: Final = 2.0
@@ -65,6 +66,7 @@ class LocalSearch:
             for key in order.keys:
                 if time.monotonic() > give_up_at or len(hits) >= order.limit:
                     break
+                await checkpoint()
                 after = order.after if not searched else -1
                 try:
                     await self._search_one(key, order, after, matcher, hits)

@@ -16,6 +16,7 @@ from croncord.domain.run import Run
 from croncord.domain.ticks import tick_run_id
 from croncord.errors import StoreError
 from croncord.logs.ledger import RunLedger
+from croncord.pacing import checkpoint
 from croncord.ports import RunFilter
 from croncord.state.port import Replica
 
@@ -59,6 +60,7 @@ class TakenBackRows:
             if self._done.get(job.id) != at or now - at < SETTLES:
                 await self._take_out(job, job.set_back)
                 self._done[job.id] = at
+                await checkpoint()
 
     async def _take_out(self, job: Job, back: SetBack) -> None:
         where = RunFilter(job_id=job.id, since=back.at + _MOMENT, until=back.until + _MOMENT)

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 
 from croncord.domain.audit import AuditEntry, AuditFilter
 from croncord.domain.preview import iso_utc
+from croncord.pacing import checkpoint
 from croncord.ports import AuditTrail
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
@@ -16,7 +17,7 @@ from croncord.service.state_client import StateClient
 from croncord.service.views import Json
 from croncord.state.state import ClusterState
 
-_PAGES_MAX = 5
+_PAGES_MAX = 100
 """A page that finds little asks the disk so often, then leads on."""
 
 
@@ -43,6 +44,7 @@ class AuditService:
             items += [_json(caller, entry) for entry in entries if _sees(agreed, caller, entry)]
             if not cursor or len(items) == limit:
                 break
+            await checkpoint()
         return {"items": items, "next_cursor": cursor or None}
 
     async def all(self, caller: Caller, where: AuditFilter) -> AsyncGenerator[Json, None]:

@@ -13,6 +13,7 @@ import msgspec
 from croncord.calendar_files import Answer, Request
 from croncord.domain.model import Period
 from croncord.errors import FieldError, Invalid
+from croncord.service.slots import Slots
 
 PATIENCE_SECONDS: Final = 60.0
 _WORKER = str(Path(__file__).with_name("calendar_worker.py"))
@@ -22,12 +23,18 @@ class CalendarReader:
     """Has files read one after the other."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Lock()
+        self._slots = Slots("calendar files", 1)
 
-    async def periods(self, data: bytes, timezone: str, now: datetime) -> tuple[Period, ...]:
-        """Return the periods from a year ago to five years ahead. Raises Invalid naming the line."""
+    async def periods(
+        self, data: bytes, timezone: str, now: datetime, *, caller: str = ""
+    ) -> tuple[Period, ...]:
+        """Return the periods from a year ago to five years ahead.
+
+        Raises Invalid naming the line, and NotReady if too many files are queued. `caller` is empty
+        when the node refreshes a feed.
+        """
         request = Request(data=data, timezone=timezone, now=now)
-        async with self._turn:
+        async with self._slots.hold(caller):
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-P", "-W", "ignore", "-X", "utf8", _WORKER),
                 stdin=PIPE,

@@ -128,7 +128,9 @@ class CalendarService:
         caller.require("operator")
         # The rest of the definition is checked first: a wrong zone is not the file's fault.
         spec = read_calendar(fields | {"name": name}, may_be_empty=True)
-        periods = await self._reader.periods(data, spec.timezone, self._state_client.now())
+        periods = await self._reader.periods(
+            data, spec.timezone, self._state_client.now(), caller=caller.name
+        )
         if not periods:
             raise Invalid([FieldError("text", "has no event from a year ago to five years ahead")])
         return msgspec.structs.replace(spec, periods=periods)

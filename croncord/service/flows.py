@@ -18,6 +18,7 @@ from croncord.service.caller import Caller
 from croncord.service.given_files import Files, GivenFilesService
 from croncord.service.hidden_jobs import job_in_reach, run_in_reach, text_in_reach
 from croncord.service.lookup import job_ids_in_reach, open_runs_of, require_variables, sees
+from croncord.service.patterns import PatternChecker
 from croncord.service.pending_reason import waits_for
 from croncord.service.run_values import run_values
 from croncord.service.runs import RunService
@@ -91,11 +92,13 @@ class FlowService:
         vault: Vault | None,
         *,
         given_files: GivenFilesService,
+        patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
         self._ledger = ledger
         self._runs = runs
         self._node_reports = node_reports
+        self._patterns = patterns
         self._vault = vault
         self._given_files = given_files
 
@@ -167,7 +170,14 @@ class FlowService:
             raise Invalid(errors)
         files = await self._given_files.of_earlier(run, job.spec, files or {})
         values = await run_values(
-            job.spec, self._vault, environment, parameters or {}, kept=run.secrets, files=files
+            job.spec,
+            self._vault,
+            environment,
+            parameters or {},
+            patterns=self._patterns,
+            caller=caller,
+            kept=run.secrets,
+            files=files,
         )
         agreed_row = self._row(agreed, run.id) or run  # with the runs that the caller does not see
         new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")

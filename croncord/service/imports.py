@@ -18,7 +18,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Label, Origin, Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.ticks import ticks_after
-from croncord.domain.validation import read_job
+from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.importing import read_cronicle, read_dkron
 from croncord.importing.crontab_follow import compare as compare_crontabs
@@ -27,11 +27,13 @@ from croncord.importing.crontab_origin import UNNAMED, Crontab, Home, as_0_1
 from croncord.importing.imported_jobs import compare, in_order, read_found
 from croncord.importing.job_texts import TextKind, jobs_in, kind_of, parse
 from croncord.importing.plan import Difference, plan
+from croncord.pacing import paced
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service.caller import Caller
 from croncord.service.jobs import JobService
 from croncord.service.placing import placement
+from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
 from croncord.text_files import plain_lines
@@ -39,7 +41,6 @@ from croncord.text_files import plain_lines
 JOBS_MAX: Final = 500
 """At most so many jobs, or lines of a crontab, at once; machines have some dozens."""
 _TIMES: Final = 3
-_PAGE: Final = 1000
 _LEVEL_OF_ORIGINS: Final = 2
 _READ_AS: Final[Mapping[TextKind, str]] = {
     "cronicle": "Events of Cronicle",
@@ -167,7 +168,7 @@ class ImportService:
     def __init__(self, state_client: StateClient, jobs: JobService) -> None:
         self._state_client = state_client
         self._jobs = jobs
-        self._turn = asyncio.Lock()
+        self._slots = Slots("imports", 1)
 
     async def take(self, caller: Caller, wish: ImportWish) -> ImportAnswer:
         """Return what would come of a text and, unless it is a dry run, make the jobs.
@@ -179,26 +180,20 @@ class ImportService:
         if wish.node and wish.node not in state.nodes:
             raise Invalid([FieldError("node", f"no node is named {wish.node[:128]!r}")])
         zone_info(wish.timezone)
-        around = Around(await self._current(caller), state.level, self._state_client.now())
-        async with self._turn:  # reading takes processor time, which the scheduler needs
+        async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
+            around = Around(await self._current(caller), state.level, self._state_client.now())
             kind, read_as, items = await asyncio.to_thread(read_text, wish, around)
-        for item in items:
-            self._check(caller, item, wish)
+        async for item in paced(items):
+            await self._check(caller, item, wish)
         if not wish.dry_run:
             await self._make(caller, items, wish.jobs)
-        shown = [self._view(item) for item in items]
+        shown = [self._view(item) async for item in paced(items)]
         return ImportAnswer(kind=kind, read_as=read_as, items=shown)
 
     async def _current(self, caller: Caller) -> dict[str, dict[str, Any]]:
-        found: dict[str, dict[str, Any]] = {}
-        cursor: str | None = ""
-        while cursor is not None:
-            page = await self._jobs.list(caller, limit=_PAGE, cursor=cursor)
-            found |= {job["name"]: job for job in page["items"]}
-            cursor = page["next_cursor"]
-        return found
+        return {job["name"]: job async for job in self._jobs.all(caller)}
 
-    def _check(self, caller: Caller, item: _Item, wish: ImportWish) -> None:
+    async def _check(self, caller: Caller, item: _Item, wish: ImportWish) -> None:
         """Complete a definition, and refuse what the caller could not save."""
         if item.spec is None or item.change == "unchanged":
             return
@@ -209,7 +204,9 @@ class ImportService:
             job = self._state_client.state.job_named(item.name)
             item.spec = replace(item.spec, script=job.spec.script if job else "")
         try:
-            self._jobs.check_definition(caller, item.spec)
+            await self._jobs.check_definition(caller, item.spec)
+        except NotReady:
+            raise
         except CronCordError as error:
             item.refusal = error.message
 
@@ -374,7 +371,7 @@ def _take_file(
     if wish.paused:
         fields["paused"] = True
     try:
-        spec = read_job(fields)
+        spec = read_job_without_patterns(fields)  # see ImportService._check
     except Invalid as error:
         item.refusal = error.message
         return

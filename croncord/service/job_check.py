@@ -1,28 +1,30 @@
 """A definition, looked at before it is saved: what is wrong, what is odd, what will happen."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import datetime
 from itertools import islice
 from statistics import median
 
 from croncord.calendars import closed_by
 from croncord.domain.lifecycle import RunState
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Calendar, Job, JobSpec
 from croncord.domain.parameters import preset_values
 from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
 from croncord.domain.run_history import span
 from croncord.domain.ticks import pace, ticks_after
-from croncord.domain.validation import read_job
 from croncord.errors import FieldError, Invalid
+from croncord.pacing import paced
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.caller import Caller
 from croncord.service.edits import tick_changes
 from croncord.service.lookup import may_use_secret, naming_errors, plainly_named, sees
+from croncord.service.patterns import PatternChecker
 from croncord.service.pending_reason import without_cpu_limits
 from croncord.service.placing import placement
-from croncord.service.run_values import pattern_errors
 from croncord.service.script_check import ScriptFacts, script_facts
+from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json
 from croncord.state.jobs_apply import timing
@@ -32,6 +34,7 @@ from croncord.vitals import NodeReport
 SHOWN_TIMES = 10
 _LOOKED_AT = 10_000
 """So many ticks are looked at for those that calendars let run."""
+_SYNTAX_CHECKS_AT_ONCE = 2
 
 SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
 """Given a script and its language (`bash`, `sh`, `python`), finds wrong lines without running it."""
@@ -45,10 +48,13 @@ class JobCheck:
         state_client: StateClient,
         check_syntax: SyntaxCheck | None,
         node_reports: Callable[[], Sequence[NodeReport]],
+        patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
         self._node_reports = node_reports
         self._check_syntax = check_syntax
+        self._syntax_slots = Slots("script checks", _SYNTAX_CHECKS_AT_ONCE)
+        self._patterns = patterns
 
     async def report(self, caller: Caller, fields: Json, state: ClusterState) -> Json:
         """Return `{valid, errors, warnings, next, description, notes, script, matching_nodes, placement, ticks}`.
@@ -56,16 +62,17 @@ class JobCheck:
         `ticks` tells which appear and vanish within a day when it is saved over the job of that id,
         else of that name. What can be told in spite of a wrong field is told: the next times need no name.
         """
-        errors, spec = _read(fields)
         name = fields.get("name")
         taken = state.job_named(name) if isinstance(name, str) else None
+        old = state.jobs.get(str(fields.get("id"))) or taken
+        stored = old.spec if old is not None and sees(caller, old) else None
+        errors, spec = await self._read(caller, fields, stored)
         if taken is not None and taken.id != fields.get("id"):
             errors.append(FieldError("name", f"a job named {taken.name!r} exists already"))
-        old = state.jobs.get(str(fields.get("id"))) or taken
         if spec is not None:
             spec = plainly_named(spec, old)
             errors += naming_errors(spec, old)
-            errors += await pattern_errors(preset_values(spec))
+            errors += await self._patterns.value_errors(caller, preset_values(spec))
         told: Json = {
             "valid": not errors,
             "errors": [{"field": e.field, "message": e.message} for e in errors],
@@ -73,7 +80,7 @@ class JobCheck:
             "next": [],
             "description": "",
             "notes": [],
-            "script": await self._script(fields.get("script")),
+            "script": await self._script(caller, fields.get("script")),
             "matching_nodes": [],
             "placement": "",
             "ticks": None,
@@ -81,7 +88,8 @@ class JobCheck:
         if spec is not None:
             if old is not None and not sees(caller, old):
                 old = None
-            told |= self._forecast(spec, state, {e.field.partition(".")[0] for e in errors}, old)
+            wrong = {e.field.partition(".")[0] for e in errors}
+            told |= await self._forecast(spec, state, wrong, old)
             told["warnings"] += [
                 *_unseen_upstream(spec, state, caller),
                 *_never_in_one_flow(spec, state),
@@ -89,11 +97,28 @@ class JobCheck:
             ]
         return told
 
-    def _forecast(
+    async def _read(
+        self, caller: Caller, fields: Json, stored: JobSpec | None
+    ) -> tuple[list[FieldError], JobSpec | None]:
+        """Return the errors, and the definition with harmless values in place of wrong fields."""
+        try:
+            return [], await self._patterns.read_job(caller, fields, stored)
+        except Invalid as error:
+            errors = list(error.errors)
+        wrong = {e.field.partition(".")[0] for e in errors}
+        rest = {"name": "job", "script": "true"}
+        rest |= {name: value for name, value in fields.items() if name not in wrong}
+        try:
+            return errors, await self._patterns.read_job(caller, rest, stored)
+        except Invalid as error:
+            # Contradictions between fields show only now; there is no forecast then.
+            return errors + list(error.errors), None
+
+    async def _forecast(
         self, spec: JobSpec, state: ClusterState, wrong: set[str], old: Job | None
     ) -> Json:
         now = self._state_client.now()
-        times = []
+        times: list[datetime] = []
         told: Json = {}
         warnings = []
         if not wrong & {"schedule", "timezone", "dst", "start_at", "end_at"}:
@@ -103,10 +128,10 @@ class JobCheck:
             anchor = old.anchor if old is not None and is_kept else now
             ticks = islice(ticks_after(spec, key, anchor, now), _LOOKED_AT)
             calendars = [it for name in spec.calendars if (it := state.calendars.get(name))]
-            times = list(islice((it for it in ticks if not closed_by(calendars, it)), SHOWN_TIMES))
+            times = await _first_allowed(ticks, calendars)
             notes = [
                 note
-                for expr in spec.schedule
+                async for expr in paced(spec.schedule)
                 for note in (
                     *reading_notes(expr, key),
                     *clock_change_notes(expr, spec.timezone, now, spec.dst, hash_key=key),
@@ -144,18 +169,32 @@ class JobCheck:
                 )
         return told | {"next": [iso_utc(time) for time in times], "warnings": warnings}
 
-    async def _script(self, script: object) -> Json:
+    async def _script(self, caller: Caller, script: object) -> Json:
         text = script if isinstance(script, str) else ""
         facts: ScriptFacts = script_facts(text)
         findings = list(facts.findings)
         if self._check_syntax is not None and facts.language and text.strip():
-            findings += await self._check_syntax(text, facts.language)
+            async with self._syntax_slots.hold(caller.name):
+                findings += await self._check_syntax(text, facts.language)
         return {
             "interpreter": facts.interpreter,
             "lines": facts.lines,
             "line_ends": facts.line_ends,
             "findings": [{"line": line, "message": message} for line, message in findings],
         }
+
+
+async def _first_allowed(
+    ticks: Iterable[datetime], calendars: Sequence[Calendar]
+) -> list[datetime]:
+    """Return the first scheduled times that the calendars allow."""
+    times = []
+    async for tick in paced(ticks):
+        if not closed_by(calendars, tick):
+            times.append(tick)
+        if len(times) == SHOWN_TIMES:
+            break
+    return times
 
 
 def _too_slow(old: Job, state: ClusterState, spec: JobSpec) -> list[str]:
@@ -212,18 +251,3 @@ def _unseen_secrets(spec: JobSpec, state: ClusterState, caller: Caller) -> list[
         for name, secret in found.items()
         if secret is None or not may_use_secret(caller, secret)
     ]
-
-
-def _read(fields: Json) -> tuple[list[FieldError], JobSpec | None]:
-    """Read what can be read: wrong fields are replaced by harmless ones and told."""
-    try:
-        return [], read_job(fields)
-    except Invalid as error:
-        errors = list(error.errors)
-    wrong = {e.field.partition(".")[0] for e in errors}
-    rest = {name: value for name, value in fields.items() if name not in wrong}
-    try:
-        return errors, read_job({"name": "job", "script": "true"} | rest)
-    except Invalid as error:
-        # Contradictions between fields show only now; nothing can be foretold then.
-        return errors + list(error.errors), None

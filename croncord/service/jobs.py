@@ -2,7 +2,7 @@
 
 import secrets
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -19,9 +19,9 @@ from croncord.domain.validation import (
     READ_ONLY,
     decode_script,
     environment_errors,
-    read_job,
 )
 from croncord.errors import FieldError, Invalid, NotFound, VersionChanged
+from croncord.pacing import paced
 from croncord.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.caller import Caller
@@ -40,8 +40,9 @@ from croncord.service.lookup import (
 )
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
+from croncord.service.patterns import PatternChecker
 from croncord.service.placing import placement
-from croncord.service.run_values import pattern_errors, run_values
+from croncord.service.run_values import run_values
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient, again_if_deposed
 from croncord.service.views import (
@@ -87,13 +88,15 @@ class JobService:
         node_reports: Callable[[], Sequence[NodeReport]],
         *,
         given_files: GivenFilesService,
+        patterns: PatternChecker,
         vault: Vault | None = None,
     ) -> None:
         self._state_client = state_client
         self._given_files = given_files
+        self._patterns = patterns
         self._vault = vault
         self._runs = runs
-        self._check = JobCheck(state_client, check_syntax, node_reports)
+        self._check = JobCheck(state_client, check_syntax, node_reports, patterns)
         self._open_ticks = OpenTicks()
         self._listed = ListedSpecs()
 
@@ -148,17 +151,24 @@ class JobService:
                 entries, descending=sort.startswith("-"), limit=limit, cursor=cursor
             )
             total, by_state = len(found), dict(Counter(its_state for its_state, _ in alike))
-        items = [
-            self._listed.of(job_in_reach(agreed, caller, job))
-            | facts_json(job, agreed, next_run=self._open_ticks.next(agreed, job))
-            for job in shown
-        ]
         return {
-            "items": items,
+            "items": [self._list_item(caller, job, agreed) async for job in paced(shown)],
             "next_cursor": next_cursor,
             "total": total,
             "states": by_state,
         }
+
+    async def all(self, caller: Caller) -> AsyncIterator[Json]:
+        """Yield all jobs that the caller may see as `list` returns them, by name."""
+        caller.require("viewer")
+        agreed = await self._state_client.read()
+        jobs = sorted(seen_jobs(agreed, caller), key=lambda job: job.name)
+        async for job in paced(jobs):
+            yield self._list_item(caller, job, agreed)
+
+    def _list_item(self, caller: Caller, job: Job, state: ClusterState) -> Json:
+        facts = facts_json(job, state, next_run=self._open_ticks.next(state, job))
+        return self._listed.of(job_in_reach(state, caller, job)) | facts
 
     async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> Json:
         """Return a job by name or id."""
@@ -184,17 +194,20 @@ class JobService:
         caller.require("viewer")
         return await self._check.report(caller, fields, await self._state_client.read())
 
-    def check_definition(self, caller: Caller, spec: JobSpec) -> None:
+    async def check_definition(self, caller: Caller, spec: JobSpec) -> None:
         """Raise Forbidden or Invalid when the caller may not save that definition under its name."""
         state = self._state_client.state
-        _allowed(state, caller, spec, find_job(state, caller, spec.name, "edit", missing_ok=True))
+        old = find_job(state, caller, spec.name, "edit", missing_ok=True)
+        _allowed(state, caller, spec, old)
+        await self._patterns.check_job(caller, spec, old.spec if old else None)
 
     # Changing
 
     async def create(self, caller: Caller, fields: Json) -> Json:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""
         caller.require_some_job("edit")
-        return await self._put(caller, secrets.token_hex(8), read_job(fields), expect_version=0)
+        spec = await self._patterns.read_job(caller, fields)
+        return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
 
     async def replace(
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
@@ -202,11 +215,11 @@ class JobService:
         """Replace a job's definition, or create it under the name `ref`; with `if_match` 0 only that."""
         old = find_job(await self._state_client.read(), caller, ref, "edit", missing_ok=True)
         if old is not None:
-            spec = read_job({"name": old.name} | fields)
+            spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
             return await self._put(caller, old.id, spec, expect_version=if_match)
         if if_match:
             raise VersionChanged("the job does not exist", hint="Leave out If-Match to create it.")
-        spec = read_job({"name": ref} | fields)
+        spec = await self._patterns.read_job(caller, {"name": ref} | fields)
         if spec.name != ref:
             message = f"is {spec.name!r}, but the address says {ref!r}"
             raise Invalid([FieldError("name", message)])
@@ -220,7 +233,8 @@ class JobService:
         if fixed := [name for name in patch if name in READ_ONLY]:
             raise Invalid([FieldError(name, "is read-only") for name in fixed])
         job = find_job(await self._state_client.read(), caller, ref, "edit")
-        spec = read_job(merge_patch(spec_json(job.spec), patch))
+        fields = merge_patch(spec_json(job.spec), patch)
+        spec = await self._patterns.read_job(caller, fields, job.spec)
         expect = job.version if if_match is None else if_match
         return await self._put(caller, job.id, spec, expect_version=expect)
 
@@ -244,7 +258,8 @@ class JobService:
             hint = f"The last {VERSIONS_KEPT} are kept; see the list of versions."
             raise NotFound(f"version {version} of {job.name!r} is not kept", hint=hint)
         seen = job_in_reach(agreed, caller, old).spec
-        spec = read_job(spec_json(seen) | {"paused": job.spec.paused})
+        fields = spec_json(seen) | {"paused": job.spec.paused}
+        spec = await self._patterns.read_job(caller, fields, seen)
         expect = job.version if if_match is None else if_match
         return await self._put(caller, job.id, spec, expect_version=expect)
 
@@ -310,7 +325,13 @@ class JobService:
             earlier = self._runs.row(agreed, caller, like, "run")
             files = await self._given_files.of_earlier(earlier, job.spec, files)
         values = await run_values(
-            job.spec, self._vault, environment or {}, parameters or {}, files=files
+            job.spec,
+            self._vault,
+            environment or {},
+            parameters or {},
+            patterns=self._patterns,
+            caller=caller,
+            files=files,
         )
         key = f"manual:{idempotency_key or secrets.token_hex(8)}"
         new_id = run_id(job.id, run_at or self._state_client.now(), key, node)
@@ -345,8 +366,11 @@ class JobService:
     ) -> Json:
         state = self._state_client.state
         spec = _allowed(state, caller, spec, state.jobs.get(job_id))
-        if errors := await pattern_errors(preset_values(spec)):
+        if errors := await self._patterns.value_errors(caller, preset_values(spec)):
             raise Invalid(errors)
+        if current := self._state_client.state.jobs.get(job_id):
+            # Its tags may have changed while the pattern checks were queued.
+            caller.require_job("edit", current.spec.tags)
 
         def command(at: datetime) -> PutJob:
             now = self._state_client.state

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from croncord.errors import NotReady, StoreError
+from croncord.pacing import paced
 from croncord.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
@@ -31,7 +32,7 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
         raise NotReady("this node has no key to seal secrets with")
     key_id, current, unreadable = vault.key_id, 0, []
     values: list[Resealed] = []
-    for name, sealed, sealed_with in sealed_values(await state_client.read()):
+    async for name, sealed, sealed_with in paced(list(sealed_values(await state_client.read()))):
         if sealed_with == key_id:
             current += 1
             continue

@@ -1,22 +1,17 @@
 """The values that somebody starts a job with: checked against its parameters, secret ones sealed."""
 
-import asyncio
-import json
-import sys
-from asyncio.subprocess import DEVNULL, PIPE
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, NamedTuple
 
+from croncord.domain.fields import ERRORS_MAX
 from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.parameters import as_text, read_value
 from croncord.domain.run import PARAMETER_SEAL, GivenSecret
 from croncord.domain.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.ports import Vault
-
-_PATIENCE_SECONDS: Final = 30.0
-_WORKER: Final = str(Path(__file__).with_name("pattern_worker.py"))
+from croncord.service.caller import Caller
+from croncord.service.patterns import PatternChecker
 
 
 class RunValues(NamedTuple):
@@ -32,6 +27,8 @@ async def run_values(
     environment: Mapping[str, str],
     parameters: Mapping[str, Any],
     *,
+    patterns: PatternChecker,
+    caller: Caller,
     kept: Iterable[GivenSecret] = (),
     files: Collection[str] = (),
 ) -> RunValues:
@@ -43,7 +40,8 @@ async def run_values(
     """
     declared = {parameter.name: parameter for parameter in spec.parameters}
     given = dict.fromkeys((*parameters, *files))
-    errors = [_undeclared(name, declared) for name in given if name not in declared]
+    unknown = [name for name in given if name not in declared]
+    errors = [_undeclared(name, declared) for name in unknown[:ERRORS_MAX]]
     as_given = {name: value for name, value in environment.items() if name in declared}
     as_given |= {name: as_text(value) for name, value in parameters.items() if name in declared}
     secrets = {secret.name: secret for secret in kept if secret.name in declared}
@@ -63,7 +61,9 @@ async def run_values(
         except ValueError as error:
             errors.append(FieldError(f"parameters.{name}", str(error)))
     errors += environment_errors(values, "parameters")
-    errors += await pattern_errors([(declared[name], value) for name, value in values.items()])
+    errors += await patterns.value_errors(
+        caller, [(declared[name], value) for name, value in values.items()]
+    )
     if errors:
         raise Invalid(errors)
     for name in [name for name in values if declared[name].kind == "secret"]:
@@ -85,42 +85,3 @@ def _read(parameter: Parameter, value: object) -> str:
     if not isinstance(value, str):
         raise ValueError("must be text, a number, true or false")  # noqa: TRY004  # told as others are
     return read_value(parameter, value)
-
-
-async def pattern_errors(values: Sequence[tuple[Parameter, str]]) -> list[FieldError]:
-    """Return which values do not fit the pattern of their parameter; an empty one fits."""
-    asked = [(it, value) for it, value in values if it.pattern and value]
-    if not asked:
-        return []
-    answer = await _matches([(it.pattern, value) for it, value in asked])
-    if answer is None:
-        slow = ", ".join(it.name for it, _ in asked)
-        message = f"the pattern takes too long with this value of {slow}: write a simpler one"
-        return [FieldError("parameters", message)]
-    return [
-        FieldError(f"parameters.{it.name}", f"does not match the pattern {it.pattern}")
-        for (it, _), fits in zip(asked, answer, strict=True)
-        if not fits
-    ]
-
-
-async def _matches(asked: Sequence[tuple[str, str]]) -> list[bool] | None:
-    """Return which texts match their pattern, None if that takes too long."""
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", "-W", "ignore", _WORKER),
-        stdin=PIPE,
-        stdout=PIPE,
-        stderr=DEVNULL,
-        cwd="/",
-    )
-    try:
-        async with asyncio.timeout(_PATIENCE_SECONDS):
-            said, _ = await process.communicate(json.dumps(asked).encode())
-    except TimeoutError:
-        said = b""
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    answer: list[bool] | None = json.loads(said) if said else None
-    return answer

@@ -28,7 +28,9 @@ from croncord.service.lookup import (
     sees_job_id,
 )
 from croncord.service.paging import check_limit
+from croncord.service.patterns import PatternChecker
 from croncord.service.pending_reason import waits_for
+from croncord.service.run_pages import job_ids_of, run_page
 from croncord.service.run_values import run_values
 from croncord.service.series import Series, Which, series_json, shorten
 from croncord.service.state_client import StateClient
@@ -58,11 +60,13 @@ class RunService:
         name: str,
         node_reports: Callable[[], Sequence[NodeReport]],
         given_files: GivenFilesService,
+        patterns: PatternChecker,
         vault: Vault | None = None,
     ) -> None:
         self._state_client = state_client
         self._ledger = ledger
         self._given_files = given_files
+        self._patterns = patterns
         self._vault = vault
         self._logs = logs
         self._peers = peers
@@ -278,7 +282,14 @@ class RunService:
         require_variables(caller, job, run.environment)
         files = await self._given_files.of_earlier(run, job.spec, {})
         values = await run_values(
-            job.spec, self._vault, run.environment, {}, kept=run.secrets, files=files
+            job.spec,
+            self._vault,
+            run.environment,
+            {},
+            patterns=self._patterns,
+            caller=caller,
+            kept=run.secrets,
+            files=files,
         )
         target = run.target if run.target in agreed.nodes else ""
         key = f"manual:{secrets.token_hex(8)}"
@@ -354,10 +365,10 @@ class RunService:
         `job` may be an id or a name; a name that no job has means deleted jobs that had it.
         """
         where = msgspec.structs.replace(where, job_ids=job_ids_in_reach(agreed, caller))
-        found = [] if job else list(self._page(agreed, where, limit=limit, before=before))
-        for job_id in _job_ids(agreed, job) if job else ():
+        found = [] if job else run_page(agreed, self._ledger, where, limit=limit, before=before)
+        for job_id in job_ids_of(agreed, job) if job else ():
             of_job = msgspec.structs.replace(where, job_id=job_id)
-            found += self._page(agreed, of_job, limit=limit, before=before)
+            found += run_page(agreed, self._ledger, of_job, limit=limit, before=before)
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
         return [run_in_reach(agreed, self._ledger, caller, run) for run in shown]
 
@@ -377,25 +388,6 @@ class RunService:
             job = agreed.jobs.get(run.job_id)
             caller.require_job(act, job.spec.tags if job else ())
         return run_in_reach(agreed, self._ledger, caller, run)
-
-    def _page(
-        self, agreed: ClusterState, where: RunFilter, *, limit: int, before: str
-    ) -> Sequence[Run]:
-        if where.job_id:
-            candidates: Iterable[Run] = agreed.runs_of_job(where.job_id)
-        else:
-            candidates = agreed.open_runs.values()
-        found = {
-            run.id: run
-            for run in candidates
-            if (not before or run.id < before) and _is_wanted(run, where)
-        }
-        if where.state not in OPEN_STATES:
-            # A lost run that goes on is open again, and its row still says what it was.
-            again = sum(run.reconnected is not None for run in candidates)
-            rows = self._ledger.page(where, limit=limit + again, before=before)
-            found |= {run.id: run for run in rows if run.id not in agreed.open_runs}
-        return sorted(found.values(), key=lambda run: run.id, reverse=True)[:limit]
 
     def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:
         """Return the nodes that should hold an output: who was named, and who replaced them."""
@@ -451,27 +443,6 @@ def _with_progress(run: Run, told: Mapping[str, float]) -> Run:
 def _is_whole(log: LogInfo, status: LogStatus) -> bool:
     """Whether a copy of an output that is over has all of it, as far as that is known."""
     return not log.sha256 or status.info.sha256 == log.sha256
-
-
-def _job_ids(agreed: ClusterState, ref: str) -> tuple[str, ...]:
-    """Return the ids that a job's id or name stands for; an unknown one may be a deleted job's id."""
-    job = agreed.job_named(ref)
-    if ref in agreed.jobs or job is None:
-        return agreed.deleted.get(ref, (ref,))
-    return (job.id,)
-
-
-def _is_wanted(run: Run, where: RunFilter) -> bool:
-    exact = msgspec.structs.asdict(where)
-    return (
-        all(
-            not exact[name] or getattr(run, name) == exact[name]
-            for name in ("job_id", "state", "reason", "node", "trigger")
-        )
-        and (where.job_ids is None or run.job_id in where.job_ids)
-        and (where.since is None or run.nominal_time >= where.since)
-        and (where.until is None or run.nominal_time < where.until)
-    )
 
 
 def _check_choice(field: str, value: str, choices: type[StrEnum]) -> None:

@@ -2,8 +2,10 @@
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime
+from functools import partial
 from typing import Final, Literal
 
 import msgspec
@@ -11,10 +13,23 @@ import msgspec
 from croncord.domain.policy import keepers
 from croncord.domain.run import Run
 from croncord.errors import CronCordError, FieldError, Invalid
-from croncord.ports import LogKey, Peers, RunFilter, RunLogs, SearchAnswer, SearchHit, SearchOrder
+from croncord.pacing import checkpoint
+from croncord.ports import (
+    Ledger,
+    LogKey,
+    Peers,
+    RunFilter,
+    RunLogs,
+    SearchAnswer,
+    SearchHit,
+    SearchOrder,
+)
 from croncord.service.caller import Caller
 from croncord.service.paging import check_limit
+from croncord.service.patterns import PatternChecker
+from croncord.service.run_pages import RunScan
 from croncord.service.runs import RunService
+from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json
 from croncord.state.state import ClusterState
@@ -22,6 +37,8 @@ from croncord.state.worker_orders import members_of
 
 ROWS_AT_ONCE: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 500
+BATCHES_AT_ONCE: Final = 4
+"""Batches of runs that all searches of this node may have in progress."""
 PAGE_SECONDS: Final = 20.0
 """A page that takes longer ends; its cursor goes on."""
 _CURSOR = re.compile(r"([0-9a-v]{24})\.(\d{1,5})\.(\d{1,15})")
@@ -33,6 +50,11 @@ class _Place(msgspec.Struct, frozen=True):
     run_id: str
     attempt: int
     offset: int
+
+    @property
+    def before(self) -> str:
+        """The id below which the next page begins; it includes a run that is not fully searched."""
+        return f"{self.run_id}0" if self.attempt else self.run_id
 
     def __str__(self) -> str:
         return f"{self.run_id}.{self.attempt}.{self.offset}"
@@ -56,12 +78,18 @@ class SearchService:
         logs: RunLogs,
         peers: Peers | None,
         name: str,
+        *,
+        ledger: Ledger,
+        patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
         self._runs = runs
         self._logs = logs
         self._peers = peers
         self._name = name
+        self._ledger = ledger
+        self._patterns = patterns
+        self._slots = Slots("log searches", BATCHES_AT_ONCE)
 
     async def search(
         self,
@@ -85,27 +113,36 @@ class SearchService:
         """
         caller.require("viewer")
         check_limit(limit)
-        _check_pattern(pattern, regex=regex)
+        _check_length(pattern)
+        if regex and (error := await self._patterns.search_error(caller, pattern)):
+            raise Invalid([FieldError("q", error)])
         place = _place(cursor)
         agreed = await self._state_client.read(stale=stale)
         where = RunFilter(node=node, since=since, until=until)
-        search = _Search(self, agreed, SearchOrder((), pattern, regex, stream, limit))
-        before = f"{place.run_id}0" if place is not None else ""
-        give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
-        while True:
-            if run:
-                rows: Sequence[Run] = [self._runs.row(agreed, caller, run)]
-            else:
-                rows = self._runs.rows(
-                    agreed, caller, where, job=job, limit=ROWS_AT_ONCE, before=before
-                )
-            async for hit in search.through(_outputs(rows, place), place):
+        order = SearchOrder((), pattern, regex, stream, limit)
+        slot = partial(self._slots.hold, caller.name)
+        search = _Search(self, agreed, order, slot)
+        if run:
+            outputs = _outputs([self._runs.row(agreed, caller, run)], place)
+            async for hit in search.through(outputs, place):
                 yield hit
-            if search.is_full or not rows:
+            yield search.summary()
+            return
+        before = place.before if place is not None else ""
+        give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
+        async with slot():
+            await checkpoint()
+            scan = RunScan(agreed, self._ledger, caller, where, job=job, before=before)
+        while True:
+            async with slot():
+                await checkpoint()  # runs without logs are passed over without any waiting
+                rows = scan.next_batch(ROWS_AT_ONCE)
+            async for hit in search.through(_outputs(rows or (), place), place):
+                yield hit
+            if search.is_full or rows is None:
                 break
-            before, place = rows[-1].id, None
-            if run or self._state_client.clock.monotonic() > give_up_at:
-                search.end = None if run else _Place(before, 0, 0)
+            if self._state_client.clock.monotonic() > give_up_at:
+                search.end = _Place(scan.before, 0, 0)
                 break
         yield search.summary()
 
@@ -135,8 +172,15 @@ class SearchService:
 class _Search:
     """One page of a search as it comes together."""
 
-    def __init__(self, service: SearchService, agreed: ClusterState, order: SearchOrder) -> None:
+    def __init__(
+        self,
+        service: SearchService,
+        agreed: ClusterState,
+        order: SearchOrder,
+        slot: Callable[[], AbstractAsyncContextManager[None]],
+    ) -> None:
         self._service = service
+        self._slot = slot
         self._agreed = agreed
         self._order = order
         self._left = order.limit
@@ -167,8 +211,11 @@ class _Search:
             _Wanted(run, key, self._service.holders(self._agreed, key, replicas))
             for run, key, replicas in outputs
         ]
+        if not wanted:
+            return
         rank = {each.key: n for n, each in enumerate(wanted)}
-        hits = await self._gather(wanted, place)
+        async with self._slot():
+            hits = await self._gather(wanted, place)
         hits.sort(key=lambda hit: (rank[hit.key], hit.offset))
         for hit in hits[: self._left]:
             run = wanted[rank[hit.key]].run
@@ -239,15 +286,10 @@ def _outputs(
                 yield run, LogKey(run.id, attempt.number), attempt.replicas
 
 
-def _check_pattern(pattern: str, *, regex: bool) -> None:
+def _check_length(pattern: str) -> None:
     if not 1 <= len(pattern) <= PATTERN_CHARACTERS_MAX or "\n" in pattern:
         said = f"must be 1 to {PATTERN_CHARACTERS_MAX} characters of one line"
         raise Invalid([FieldError("q", said)])
-    if regex:
-        try:
-            re.compile(pattern.encode())
-        except (re.error, OverflowError, RecursionError) as error:
-            raise Invalid([FieldError("q", f"is no regular expression: {error}")]) from error
 
 
 def _place(cursor: str) -> _Place | None:

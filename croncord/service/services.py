@@ -29,6 +29,7 @@ from croncord.service.level import LevelService
 from croncord.service.membership import MembershipService
 from croncord.service.metrics import MetricsService
 from croncord.service.notifications import NotificationService
+from croncord.service.patterns import PatternChecker
 from croncord.service.people import PeopleService
 from croncord.service.provider_sign_in import ProviderSignIn
 from croncord.service.runs import RunService
@@ -91,6 +92,7 @@ class Services:
         self.drills = DrillService(state_client, name, peers, freeze)
         self.membership = MembershipService(state_client, name, invitations, authority)
         given_files = GivenFilesService(state_client, logs, name)
+        patterns = PatternChecker()
         self.runs = RunService(
             state_client,
             ledger,
@@ -99,22 +101,32 @@ class Services:
             name=name,
             node_reports=node_reports,
             given_files=given_files,
+            patterns=patterns,
             vault=vault,
         )
         self.approvals = ApprovalService(state_client, self.runs)
         self.flows = FlowService(
-            state_client, ledger, self.runs, node_reports, vault, given_files=given_files
+            state_client,
+            ledger,
+            self.runs,
+            node_reports,
+            vault,
+            given_files=given_files,
+            patterns=patterns,
         )
-        self.search = SearchService(state_client, self.runs, logs, peers, name)
+        self.search = SearchService(
+            state_client, self.runs, logs, peers, name, ledger=ledger, patterns=patterns
+        )
         self.jobs = JobService(
             state_client,
             self.runs,
             check_syntax,
             node_reports,
             given_files=given_files,
+            patterns=patterns,
             vault=vault,
         )
-        self.trials = TrialService(state_client, self.runs)
+        self.trials = TrialService(state_client, self.runs, patterns)
         self.addresses = JobAddressService(state_client, self.access, self.jobs, self.runs)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)

@@ -30,6 +30,7 @@ from croncord.errors import (
     NotReady,
     VersionChanged,
 )
+from croncord.pacing import checkpoint
 from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES
 from croncord.state.port import Replica
@@ -130,6 +131,7 @@ class StateClient:
         With `for_change`, in what is marked `again_if_deposed`, a leader does not ask the others whether it
         still leads: the change tells.
         """
+        await checkpoint()  # the barrier need not wait, and loops over pages call this each time
         if for_change:
             _own_term.set(self.replica.own_term())
         if not stale and not (for_change and _own_term.get()):

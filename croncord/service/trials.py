@@ -8,10 +8,10 @@ import msgspec
 from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import MEGABYTE, JobSpec
 from croncord.domain.run import run_id
-from croncord.domain.validation import read_job
 from croncord.errors import Conflict
 from croncord.service.caller import Caller
 from croncord.service.lookup import find_job, require_definition
+from croncord.service.patterns import PatternChecker
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json
@@ -29,7 +29,10 @@ _NEEDLESS: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
 class TrialService:
     """Runs definitions that are not saved."""
 
-    def __init__(self, state_client: StateClient, runs: RunService) -> None:
+    def __init__(
+        self, state_client: StateClient, runs: RunService, patterns: PatternChecker
+    ) -> None:
+        self._patterns = patterns
         self._state_client = state_client
         self._runs = runs
 
@@ -41,7 +44,8 @@ class TrialService:
         """
         caller.require_some_job("edit")
         agreed = await self._state_client.read()
-        spec = read_job(_unscheduled({**fields, "name": fields.get("name") or "new job"}))
+        named = {**fields, "name": fields.get("name") or "new job"}
+        spec = await self._patterns.read_job(caller, _unscheduled(named))
         ref = str(fields.get("id") or fields.get("name") or "")
         old = find_job(agreed, caller, ref, "edit", missing_ok=True)
         require_definition(agreed, caller, spec, old)

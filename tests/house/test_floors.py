@@ -118,6 +118,7 @@ PURE = [name for name in MODULES if floor(name) in (GROUND, AGREEMENT)]
 IMPURE = {"os", "time", "random", "secrets", "uuid", "socket", "subprocess", "asyncio", "threading"}
 ALLOWED = {
     "croncord.clock": {"time", "asyncio"},
+    "croncord.pacing": {"asyncio"},  # yields to the event loop
     "croncord.addresses": {"socket"},
     "croncord.config": {"os", "socket"},
     "croncord.lmdb_env": {"os", "threading"},  # opens files, for consensus and outputs alike

@@ -1,0 +1,169 @@
+"""Users' regular expressions are compiled and matched only in a bounded number of subprocesses."""
+
+import asyncio
+import json
+import re
+
+import msgspec
+import pytest
+from sample_services import ADMIN, OPERATOR, VIEWER
+from waiting import eventually
+
+from croncord.domain.model import Parameter
+from croncord.domain.validation import read_job
+from croncord.errors import Invalid, NotReady
+from croncord.service import Caller
+from croncord.service.imports import ImportWish
+
+MARK = "from-a-user"
+SLOW = "(?i)" + "[\u0100-\uffff]" * 95
+"""Takes about a second to compile."""
+
+
+def job_with(*patterns, name="job", **fields):
+    parameters = [{"name": f"P{n}", "pattern": it} for n, it in enumerate(patterns)]
+    return {"name": name, "script": "true", "parameters": parameters, **fields}
+
+
+def slow_job():
+    return job_with(*(f"{SLOW}{n}" for n in range(30)))
+
+
+@pytest.fixture
+def compiled(monkeypatch):
+    """The marked patterns that this process compiles or matches, in any thread."""
+    found = []
+    original = re._compile
+
+    def record(pattern, flags):
+        if MARK in str(pattern):
+            found.append(pattern)
+        return original(pattern, flags)
+
+    monkeypatch.setattr(re, "_compile", record)
+    return found
+
+
+@pytest.fixture
+def processes(monkeypatch):
+    """For each subprocess that is started, how many are running then, itself included."""
+    started, running = [], []
+    original = asyncio.create_subprocess_exec
+
+    async def record(*arguments, **options):
+        started.append(await original(*arguments, **options))
+        running.append(sum(it.returncode is None for it in started))
+        return started[-1]
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", record)
+    return running
+
+
+async def import_job(office, fields, *, dry_run=True):
+    wish = ImportWish(text=json.dumps(fields), dry_run=dry_run)
+    (item,) = (await office.services.imports.take(ADMIN, wish)).items
+    return item
+
+
+async def test_daemon_compiles_no_pattern_of_a_user(office, compiled):
+    jobs = office.services.jobs
+    assert (await jobs.validate(VIEWER, job_with(f"{MARK}1")))["valid"]
+    await jobs.create(ADMIN, job_with(f"{MARK}2"))
+    await jobs.replace(ADMIN, "job", job_with(f"{MARK}3"))
+    await jobs.replace(ADMIN, "other", job_with(f"{MARK}4", name="other"))
+    await jobs.patch(ADMIN, "job", {"parameters": job_with(f"{MARK}5")["parameters"]})
+    await jobs.restore(ADMIN, "job", 1)
+    await jobs.run(ADMIN, "job", parameters={"P0": f"{MARK}2"})
+    await office.services.trials.start(ADMIN, job_with(f"{MARK}6"))
+    assert (await import_job(office, job_with(f"{MARK}7"), dry_run=False)).done
+    assert [it async for it in office.services.search.search(VIEWER, pattern=MARK, regex=True)]
+    assert compiled == []
+    read_job(job_with(MARK))  # as the command line does
+    assert compiled == [MARK]
+
+
+@pytest.mark.parametrize("pattern", ["(", "a{2,1}", "a{99999999999}", "(?a)(?u)a"])
+async def test_node_reports_the_same_errors_as_the_command_line(office, pattern):
+    fields = job_with("fine", pattern, locks=["db", "db"])
+    with pytest.raises(Invalid, match=r"P1\.pattern: is no regular expression") as local:
+        read_job(fields)
+    with pytest.raises(Invalid) as saved:
+        await office.services.jobs.create(ADMIN, fields)
+    assert saved.value.errors == local.value.errors
+    verdict = await office.services.jobs.validate(VIEWER, fields)
+    assert verdict["errors"] == msgspec.to_builtins(list(local.value.errors))
+    assert (await import_job(office, job_with("fine", pattern))).refused == (
+        f"parameters.P1.pattern: {local.value.errors[0].message}"
+    )
+
+
+@pytest.mark.heavy
+async def test_patterns_that_compile_slowly_are_rejected(office):
+    (error,) = (await office.services.jobs.validate(VIEWER, slow_job()))["errors"]
+    assert re.fullmatch(r"parameters\.P\d+\.pattern", error["field"])
+    assert error["message"] == "takes too long to compile; write a simpler pattern"
+
+
+async def test_stored_job_with_slow_patterns_can_be_run_edited_and_restored(office, processes):
+    await office.job("job")
+    state, jobs = office.replica.state, office.services.jobs
+    stored = state.job_named("job")
+    parameters = msgspec.convert(slow_job()["parameters"], tuple[Parameter, ...])
+    spec = msgspec.structs.replace(stored.spec, parameters=parameters)
+    state.put_job(msgspec.structs.replace(stored, spec=spec))
+    assert (await jobs.run(OPERATOR, "job"))["state"] == "pending"
+    edited = await jobs.patch(OPERATOR, "job", {"schedule": "@daily"})
+    assert (await jobs.validate(VIEWER, edited))["valid"]
+    await jobs.patch(OPERATOR, "job", {"parameters": []})
+    assert len((await jobs.restore(OPERATOR, "job", edited["version"]))["parameters"]) == 30
+    assert processes == []
+
+
+async def test_at_most_two_pattern_processes_run_at_once(office, processes):
+    await office.services.jobs.create(ADMIN, job_with("[0-9]+"))
+    callers = [Caller(f"user:{n}", "operator", "127.0.0.1") for n in range(8)]
+    processes.clear()
+    await asyncio.gather(
+        *(office.services.jobs.run(it, "job", parameters={"P0": 1}) for it in callers)
+    )
+    assert len(processes) == 8
+    assert max(processes) <= 2
+
+
+async def test_slow_patterns_of_one_user_do_not_block_other_users(office, processes):
+    jobs = office.services.jobs
+    flood = [asyncio.create_task(jobs.validate(VIEWER, slow_job())) for _ in range(101)]
+    try:
+        await eventually(lambda: processes and any(it.done() for it in flood), "a full queue")
+        (rejected,) = [it.exception() for it in flood if it.done() and it.exception()]
+        assert isinstance(rejected, NotReady)
+        assert "too many pattern checks are queued" in rejected.message
+        await jobs.create(OPERATOR, job_with("[0-9]+"))
+        await jobs.run(OPERATOR, "job", parameters={"P0": 1})
+        assert sum(it.done() for it in flood) < 50
+    finally:
+        for task in flood:
+            task.cancel()
+        await asyncio.gather(*flood, return_exceptions=True)
+
+
+async def test_match_that_needs_too_much_memory_is_rejected(office):
+    await office.services.jobs.create(ADMIN, job_with("(?:" + "()" * 200 + "a|b)*"))
+    with pytest.raises(Invalid, match="takes too long with this value of P0"):
+        await office.services.jobs.run(ADMIN, "job", parameters={"P0": "a" * 120_000})
+
+
+async def test_huge_list_is_rejected_by_its_length(office):
+    fields = job_with(target={"labels": {f"a{n}": "b" for n in range(10_001)}})
+    (error,) = (await office.services.jobs.validate(VIEWER, fields))["errors"]
+    assert error == {
+        "field": "target",
+        "message": "is too large: a job may have at most 10000 entries in all",
+    }
+
+
+async def test_unknown_parameters_give_a_bounded_number_of_errors(office):
+    await office.job("job")
+    with pytest.raises(Invalid) as caught:
+        await office.run("job", parameters={f"P{n}": "" for n in range(1000)})
+    assert len(caught.value.errors) == 50
