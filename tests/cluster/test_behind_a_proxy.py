@@ -1,23 +1,23 @@
 """Three real nodes behind nginx with TLS: one address for people, with and without a path."""
 
+import asyncio
 import os
 import re
 import socket
 import ssl
-import time
 
 import aiohttp
 import pytest
 from certificates import AUTHORITY
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
 from nginx import NAME, nginx_before
 from notice_servers import http_sink
+from script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
 PASSWORD = "correct horse battery"
 PERSON, STRANGER = "127.0.0.2", "127.0.0.3"
-SCRIPT = "for i in 1 2 3 4 5 6; do echo line $i; sleep 1; done; sleep 60"
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +59,7 @@ def tell(fleet, url):
     fleet["n1"].stop()
     fleet["n1"].start(environment={**os.environ, "CRONCORD_PUBLIC_URL": url})
     fleet.wait_ready()
-    wait_for(lambda: _knows(fleet["n3"], url), 30, "n3 to know the address")
+    wait_for(lambda: _knows(fleet["n3"], url), what="n3 to know the address")
 
 
 def _knows(node, url):
@@ -72,15 +72,14 @@ async def test_people_work_through_the_proxy(proxied, tmp_path, path):
         base = f"https://{NAME}:{port}{path}"
         tell(proxied, base)
         channel = {"kind": "webhook", "url": sink.url}
-        assert (
-            proxied["n2"].call("PUT", "/api/v1/notifications/channels/chat", channel).status == 200
-        )
+        proxied["n2"].change("PUT", "/api/v1/notifications/channels/chat", channel, expect=(200,))
         async with browser(PERSON) as person, browser(STRANGER) as stranger:
             await guess(stranger, base)
             csrf = await sign_in(person, base, path)
-            await run_and_kill(person, base, csrf)
-            await open_a_link(person, base, csrf, sink)
-        entry = proxied["n2"].get("/api/v1/audit?limit=1")["items"][0]
+            await run_and_kill(person, base, csrf, tmp_path)
+            await open_a_link(person, base, csrf, sink, f"broken-{port}")
+        entries = proxied["n2"].get("/api/v1/audit?limit=100")["items"]
+        entry = next(it for it in entries if it["by"].startswith(("user:", "token:")))
         assert (entry["by"], entry["from"]) == ("user:ada", PERSON)
 
 
@@ -119,32 +118,34 @@ async def make(person, base, csrf, job):
         return answer.url
 
 
-async def run_and_kill(person, base, csrf):
-    name = f"slow-{time.time_ns()}"
-    page = await make(person, base, csrf, {"name": name, "schedule": "@manual", "script": SCRIPT})
-    for kind in ("text/event-stream", "text/plain"):
-        log = f"{base}/api/v1/runs/{page.name}/log?follow=true"
+async def run_and_kill(person, base, csrf, directory):
+    """The script prints a line only after the one before has arrived: a proxy that buffers hangs this."""
+    gates = {"text/event-stream": Gate(directory / "first"), "text/plain": Gate(directory / "next")}
+    steps = [f"{gate.wait}; echo line {n}" for n, gate in enumerate(gates.values(), 1)]
+    script = "; ".join(["echo line 0", *steps, "sleep 3600"])
+    job = {"name": f"slow-{directory.name}", "schedule": "@manual", "script": script}
+    page = await make(person, base, csrf, job)
+    log = f"{base}/api/v1/runs/{page.name}/log?follow=true"
+    for number, (kind, gate) in enumerate(gates.items()):
         async with person.get(log, headers={"Accept": kind}) as answer:
             assert answer.status == 200
-            arrived = [time.monotonic() async for part in two_parts(answer.content)]
-            assert arrived[1] - arrived[0] < 5, "output waits in the proxy"
+            async with asyncio.timeout(HANG_SECONDS):
+                await read_line(answer.content, number)
+                gate.open()
+                await read_line(answer.content, number + 1)
     async with person.post(f"{page}/kill", data={"csrf_token": csrf}) as answer:
         assert (answer.status, answer.url) == (200, page)
 
 
-async def two_parts(content):
-    """Yield the first two parts of an output that come one after the other."""
-    count = 0
-    async for part in content.iter_any():
-        if b"line" in part:
-            count += 1
-            yield part
-        if count == 2:
+async def read_line(content, number):
+    """Read a followed log up to the line with that number."""
+    async for line in content:
+        if f"line {number}".encode() in line:
             return
+    raise AssertionError(f"the log ended before line {number}")
 
 
-async def open_a_link(person, base, csrf, sink):
-    name = f"broken-{time.time_ns()}"
+async def open_a_link(person, base, csrf, sink, name):
     job = {
         "name": name,
         "schedule": "@manual",
@@ -156,7 +157,7 @@ async def open_a_link(person, base, csrf, sink):
     def told():
         return next((it for it in sink.payloads() if (it["job"] or {}).get("name") == name), None)
 
-    notice = wait_for(told, 60, "a notice")
+    notice = wait_for(told, what="a notice")
     assert notice["link"].startswith(f"{base}/runs/")
     async with person.get(notice["link"], allow_redirects=False) as answer:
         assert (answer.status, name in await answer.text()) == (200, True)

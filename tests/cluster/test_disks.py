@@ -6,6 +6,7 @@ import shutil
 import pytest
 from fleet import Fleet, wait_for
 from shaky_disk import ShakyDisk
+from tuned_nodes import STEADY, tuned
 
 pytestmark = pytest.mark.cluster
 
@@ -22,9 +23,8 @@ def is_told(node, sentence):
 
 
 def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_again(tmp_path):
-    with Fleet(tmp_path) as fleet:
-        restored, other = fleet.followers()
-        leader = fleet.leader()
+    with Fleet(tmp_path).running(tuned(STEADY)) as fleet:
+        leader, restored, other = fleet.leader_first()
         add_jobs(leader, "early", 3)
         restored.stop()
         copy = tmp_path / "copy"
@@ -32,15 +32,16 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
         restored.start()
         fleet.wait_ready()
         add_jobs(leader, "late", 10)
+        restored.get("/api/v1/jobs/late9")  # it has acknowledged what it is about to lose
         restored.stop()
         shutil.rmtree(restored.data_dir)
         copy.rename(restored.data_dir)
         restored.start()
 
         told = f"{restored.name}: its disk went back in time"
-        wait_for(lambda: is_told(leader, told), 30, "the leader to tell of it")
+        wait_for(lambda: is_told(leader, told), what="the leader to tell of it")
         fleet.wait_ready()
-        wait_for(lambda: is_told(restored, told), 10, "the node itself to tell of it")
+        wait_for(lambda: is_told(restored, told), what="the node itself to tell of it")
         assert fleet.leader() is leader
         names = {job["name"] for job in restored.get("/api/v1/jobs?limit=100")["items"]}
         assert {"early2", "late0", "late9"} <= names
@@ -52,17 +53,17 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
 def test_a_node_whose_disk_takes_nothing_says_so_and_goes_on_when_it_does_again(tmp_path):
     disk = ShakyDisk(tmp_path)
     with Fleet(tmp_path) as fleet:
-        leader, full = fleet.leader(), fleet.followers()[0]
+        leader, full, _ = fleet.leader_first()
         full.stop()
         full.start(environment=os.environ | disk.environment)
         fleet.wait_ready()
         disk.ask("full", f"{full.name}/raft")
         add_jobs(leader, "while", 3)
         told = f"{full.name}: its disk refuses the journal"
-        wait_for(lambda: is_told(leader, told), 30, "the leader to tell of it")
-        assert is_told(full, "The journal in")
+        wait_for(lambda: is_told(leader, told), what="the leader to tell of it")
+        wait_for(lambda: is_told(full, "The journal in"), what="the node itself to report it")
         assert "cannot be written" in full.call("GET", "/readyz").json()["reason"]
         disk.mend("full")
         fleet.wait_ready()
-        wait_for(lambda: not is_told(leader, told), 10, "the leader to tell no more of it")
+        wait_for(lambda: not is_told(leader, told), what="the leader to tell no more of it")
         assert "while2" in {job["name"] for job in full.get("/api/v1/jobs")["items"]}

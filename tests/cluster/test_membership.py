@@ -1,17 +1,15 @@
 """Machines that come and go, as real processes, while a job runs every second."""
 
-import time
-from datetime import datetime, timedelta
+from datetime import UTC, datetime
 
 import pytest
-from fleet import wait_for
+from fleet import HANG_SECONDS, wait_for
 from growing_fleet import GrowingFleet, start_in_vain, wipe
+from script_probes import EverySecond
 
 from croncord.errors import NodeRemoved
 
 pytestmark = pytest.mark.cluster
-
-EVERY_SECOND = 'echo "$CRONCORD_NOMINAL_TIME" >> {witness}\n'
 
 
 @pytest.fixture
@@ -20,63 +18,35 @@ def growing(tmp_path):
         yield fleet
 
 
-class Witness:
-    """A job that writes a line each second, and what its own lines say about it."""
-
-    def __init__(self, fleet):
-        self.fleet = fleet
-        self.path = fleet.directory / "witness"
-        self.path.touch()
-        script = EVERY_SECOND.format(witness=self.path)
-        fields = {"name": "tick", "schedule": "* * * * * *", "script": script, "overlap": "allow"}
-        fleet.nodes[0].post("/api/v1/jobs", fields)
-        self.wait_lines(2)
-
-    def lines(self):
-        return self.path.read_text().split()
-
-    def wait_lines(self, more):
-        wanted = len(self.lines()) + more
-        wait_for(lambda: len(self.lines()) >= wanted, 30, "the job to go on")
-
-    def check(self):
-        """Every second from the first to the last has exactly one line."""
-        self.fleet.alive()[0].post("/api/v1/jobs/tick/pause")
-        time.sleep(2)
-        told = sorted(self.lines())
-        times = [datetime.fromisoformat(line) for line in told]
-        seconds = int((times[-1] - times[0]).total_seconds()) + 1
-        every = [times[0] + timedelta(seconds=n) for n in range(seconds)]
-        missing = sorted(set(every) - set(times))
-        assert missing == []
-        assert len(times) == len(set(times))
-        self.fleet.alive()[0].post("/api/v1/jobs/tick/resume")
-
-
 def test_one_node_grows_to_three_and_its_leader_leaves_without_a_missed_or_double_tick(growing):
-    witness = Witness(growing)
+    ticks = EverySecond(growing)
     second = growing.grow("n2")
-    assert growing.roles() == {"n1": "leader", "n2": "follower"}
+    growing.wait_voters("n1", "n2")
     growing.grow("n3")
+    growing.wait_voters("n1", "n2", "n3")
     said = growing.command("cluster", "status").stdout
     assert "3 nodes vote; 2 of them are a majority, so one may fail." in said
-    assert {tuple(growing.roles(node)) for node in growing.nodes} == {("n1", "n2", "n3")}
-    witness.wait_lines(2)
+    ticks.wait_runs(2, after=datetime.now(UTC))
 
+    # A leader takes runs while its followers are slow to report, and `--force` would lose those.
     leader = growing.leader()
+    leader.post(f"/api/v1/nodes/{leader.name}/drain")
+    view = f"/api/v1/nodes/{leader.name}"
+    wait_for(lambda: leader.get(view)["open_runs"] == 0, what="the leader to have no runs")
     assert growing.command("node", "remove", leader.name, "--force").returncode == 0
-    assert leader.process.wait(20) == NodeRemoved.exit_code
+    assert leader.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     assert f"{leader.name} was removed from the cluster" in leader.log.read_text()
     assert not (leader.data_dir / "cluster.secret").exists()
     growing.forget(leader)
-    witness.wait_lines(3)
-    witness.check()
+    ticks.wait_runs(3, after=datetime.now(UTC))
+    ticks.assert_ran_once_each_second()
+    growing.alive()[0].post("/api/v1/jobs/tick/resume")
     assert leader.name not in growing.roles()
 
     restarted = growing[second.name if second is not leader else "n3"]
     assert restarted.stop() == 0
     restarted.start()  # with the same command line, whose token is spent
-    wait_for(lambda: growing.is_member(restarted), 40, "the restarted node")
+    wait_for(lambda: growing.is_member(restarted), what="the restarted node")
 
     said = start_in_vain(leader, NodeRemoved.exit_code)
     assert f"{leader.name} was removed from its cluster" in said
@@ -93,18 +63,19 @@ def test_a_dead_machine_is_replaced_under_its_old_name_and_its_old_disk_is_refus
     replacement = growing.machine("n3")
     growing.give(replacement, growing.make_token()["token"])
     growing.take(replacement)  # it was not even removed: it is new until it has caught up
-    assert sorted(growing.roles()) == ["n1", "n2", "n3"]
+    growing.wait_voters("n1", "n2", "n3")
     growing["n1"].kill()
+    growing.leader()
     growing["n2"].post("/api/v1/jobs", {"name": "after", "script": "true", "schedule": "@manual"})
     growing["n1"].start()
-    wait_for(lambda: growing.is_member(growing["n1"]), 40, "n1 back")
+    wait_for(lambda: growing.is_member(growing["n1"]), what="n1 back")
 
     assert replacement.stop() == 0
     replacement.data_dir.rename(growing.directory / "n3-new-disk")
     backup.rename(replacement.data_dir)
     replacement.log.write_text("")
     replacement.start()
-    assert replacement.process.wait(30) == NodeRemoved.exit_code
+    assert replacement.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     assert "n3 was removed from the cluster" in replacement.log.read_text()
     assert "cannot take part again" in start_in_vain(replacement, NodeRemoved.exit_code)
 
@@ -152,11 +123,11 @@ def test_one_survivor_of_three_is_recovered_and_the_others_join_it_anew(growing)
     assert first.get("/api/v1/jobs/kept")["name"] == "kept"
     growing.grow("n2")
     third.start()  # with its old disk
-    assert third.process.wait(30) == NodeRemoved.exit_code
+    assert third.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     assert "n3 was removed from the cluster" in third.log.read_text()
     wipe(third)
     growing.grow("n3")
-    assert sorted(growing.roles()) == ["n1", "n2", "n3"]
+    growing.wait_voters("n1", "n2", "n3")
 
 
 @pytest.mark.slow
@@ -167,14 +138,13 @@ def test_the_sixth_node_observes_and_votes_when_another_one_leaves(growing):
     growing.give(sixth, growing.make_token()["token"])
     growing.nodes.append(sixth)
     sixth.start()
-    growing.wait_ready(60)
-    time.sleep(2)
-    assert growing.roles()["n6"] == "observer"
+    growing.wait_ready()
     sixth.post("/api/v1/jobs", {"name": "by-n6", "script": "true", "schedule": "@manual"})
     run = sixth.post("/api/v1/jobs/by-n6/run", {"node": "n6"})
     assert growing.wait_run(run["id"])["node"] == "n6"
+    assert growing.roles()["n6"] == "observer"
     fifth = growing["n5"]
     assert growing.command("node", "leave", "--url", fifth.url).returncode == 0
-    assert fifth.process.wait(20) == NodeRemoved.exit_code
+    assert fifth.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     growing.forget(fifth)
-    wait_for(lambda: growing.roles()["n6"] == "follower", 20, "n6 to vote")
+    wait_for(lambda: growing.roles()["n6"] == "follower", what="n6 to vote")

@@ -1,29 +1,37 @@
 """What a reader sees while a script prints more than is kept is what he sees afterwards."""
 
 import json
-import threading
-import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 from fleet import wait_for
+from script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
 ENDLESS = """
 echo begin
-for n in $(seq 40); do
-  head -c 6000 /dev/zero | tr '\\0' x; echo; echo "line $n"; sleep 0.2
+n=0
+while {gate.is_closed}; do
+  head -c 6000 /dev/zero | tr '\\0' x; echo; echo "line $((++n))"; sleep 0.2
 done
+echo last line
 echo end
 """
 
 
-def events(node, run_id, *, follow, seconds=60):
-    """All events of an output as (stream, text), read as a stream of events."""
-    path = f"/api/v1/runs/{run_id}/log?stale=allow" + ("&follow=true" if follow else "")
-    answer = node.call("GET", path, timeout_seconds=seconds, Accept="text/event-stream")
+def open_events(node, run_id, query=""):
+    path = f"/api/v1/runs/{run_id}/log?stale=allow{query}"
+    return node.open("GET", path, Accept="text/event-stream")
+
+
+def events(response):
+    """All events of a log as (stream, text)."""
+    with response:
+        body = response.read()
     found = []
-    for block in answer.body.decode().split("\n\n"):
+    for block in body.decode().split("\n\n"):
         fields = dict(line.split(": ", 1) for line in block.splitlines() if ": " in line)
         if fields.get("event") == "output":
             data = json.loads(fields["data"])
@@ -43,35 +51,33 @@ def joined(found):
 
 
 def test_the_cut_middle_is_glimpsed_live_and_looks_the_same_later_on_every_node(fleet):
-    job = {"name": "endless", "script": ENDLESS, "schedule": "@manual"}
+    gate = Gate(fleet.directory / "endless")
+    job = {"name": "endless", "script": ENDLESS.format(gate=gate), "schedule": "@manual"}
     fleet["n1"].post("/api/v1/jobs", job | {"limits": {"log_bytes": 20_000}})
     run_id = fleet["n1"].post("/api/v1/jobs/endless/run", {})["id"]
     fleet.wait_run(run_id, "running")
-    live = {}
 
-    def follow(node):
-        live[node.name] = events(node, run_id, follow=True)
+    def has_glimpses():
+        shown = events(open_events(fleet["n2"], run_id))
+        found = [text for stream, text in shown if stream == "system" and "further on" in text]
+        # One may fall between the x and their line.
+        return len(found) >= 3 and any("line " in it for it in found)
 
-    readers = [threading.Thread(target=follow, args=(node,)) for node in fleet.nodes]
-    for reader in readers:
-        reader.start()
-
-    def glimpses():
-        told = events(fleet["n2"], run_id, follow=False)
-        return [text for stream, text in told if stream == "system" and "further on" in text]
-
-    wait_for(lambda: len(glimpses()) >= 3, 30, "glimpses while it runs")
-    assert any("line " in it for it in glimpses())  # one may fall between the x and their line
+    with ThreadPoolExecutor() as pool, ExitStack() as at_last:
+        at_last.callback(gate.open)
+        live = {
+            node.name: pool.submit(events, open_events(node, run_id, "&follow=true"))
+            for node in fleet.nodes
+        }
+        wait_for(has_glimpses, what="glimpses while it runs")
     run = fleet.wait_run(run_id)
-    for reader in readers:
-        reader.join(60)
-    after = [joined(events(node, run_id, follow=False)) for node in fleet.nodes]
+    after = [joined(events(open_events(node, run_id))) for node in fleet.nodes]
     assert after[0] == after[1] == after[2]
     for node in fleet.nodes:
-        assert joined(live[node.name]) == after[0]
+        assert joined(live[node.name].result()) == after[0]
     kept = "".join(text for stream, text in after[0] if stream == "stdout")
     assert kept.startswith("begin\n")
-    assert kept.endswith("line 40\nend\n")
+    assert kept.endswith("last line\nend\n")
     assert len(kept) == run["log"]["bytes"] == 20_000
     left_out = f"[{run['log']['truncated_bytes']} bytes of output are left out here]"
     assert [text for _, text in after[0]].count(left_out + "\n") == 1
@@ -82,16 +88,13 @@ def test_an_expression_that_would_take_for_ever_is_refused_and_nobody_waits_for_
     script = "head -c 40 /dev/zero | tr '\\0' a; echo b\n"
     node.post("/api/v1/jobs", {"name": "unlucky", "script": script, "schedule": "@manual"})
     fleet.wait_run(node.post("/api/v1/jobs/unlucky/run", {})["id"])
-    answers = []
+    path = "/api/v1/logs/search?q=%28a%2B%29%2B%24&regex=true&job=unlucky"
+    with ThreadPoolExecutor() as pool:
+        search = pool.submit(node.call, "GET", path)
 
-    def search():
-        path = "/api/v1/logs/search?q=%28a%2B%29%2B%24&regex=true&job=unlucky"
-        answers.append(node.call("GET", path, timeout_seconds=30))
+        def is_answered():
+            assert node.call("GET", "/healthz").status == 200
+            return search.done()
 
-    searching = threading.Thread(target=search)
-    searching.start()
-    while searching.is_alive():
-        assert node.call("GET", "/healthz").status == 200
-        time.sleep(0.05)
-    (answer,) = answers
-    assert b"takes too long" in answer.body
+        wait_for(is_answered, what="the search to be refused")
+    assert b"takes too long" in search.result().body

@@ -1,7 +1,10 @@
 """What a node writes is its own alone, also in a directory that somebody else made and left open."""
 
+import contextlib
+
 import pytest
-from fleet import Fleet
+from fleet import Fleet, wait_for
+from script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
@@ -10,11 +13,12 @@ def open_to_others(directory):
     """Return what another user of the machine could read or change below a directory."""
     found = []
     for path in directory.iterdir():
-        mode = path.stat().st_mode
-        if mode & 0o066:
-            found.append(path.name)
-        if path.is_dir() and mode & 0o011:
-            found += [f"{path.name}/{inside}" for inside in open_to_others(path)]
+        with contextlib.suppress(FileNotFoundError):  # the node removes files of ended runs
+            mode = path.stat().st_mode
+            if mode & 0o066:
+                found.append(path.name)
+            if path.is_dir() and mode & 0o011:
+                found += [f"{path.name}/{inside}" for inside in open_to_others(path)]
     return found
 
 
@@ -24,8 +28,14 @@ def test_a_node_closes_what_it_writes_in_an_open_directory(tmp_path):
     node.data_dir.mkdir()
     node.data_dir.chmod(0o755)
     with fleet:
-        node.post("/api/v1/jobs", {"name": "hello", "script": "echo hello"})
-        node.post("/api/v1/jobs/hello/run")
+        gate = Gate(tmp_path / "gate")
+        node.post("/api/v1/jobs", {"name": "hello", "script": f"echo hello; {gate.wait}"})
+        run_id = node.post("/api/v1/jobs/hello/run")["id"]
+        log = f"/api/v1/runs/{run_id}/log"
+        wait_for(lambda: node.call("GET", log).body == b"hello\n", what="the script to run")
+        assert open_to_others(node.data_dir) == []
+        gate.open()
+        fleet.wait_run(run_id, "succeeded")
         assert open_to_others(node.data_dir) == []
         node.stop()
         # What a release before this one left open is closed by the next start.

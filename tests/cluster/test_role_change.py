@@ -1,7 +1,5 @@
 """A member becomes a worker, and a worker a member, when it is started with the other role."""
 
-import time
-
 import pytest
 from fleet import Fleet, wait_for
 
@@ -39,21 +37,23 @@ class FleetThatChanges(Fleet):
         )
         run_id = self.nodes[0].post(f"/api/v1/jobs/{name}/run")["id"]
         self.wait_run(run_id, "running")
-        wait_for(lambda: self.output(run_id) == "begun\n", 20, "its first line")
+        self.wait_output(run_id, self.nodes[0])
         return run_id, gate
 
-    def output(self, run_id, node=None):
-        answer = (node or self.nodes[0]).call("GET", f"/api/v1/runs/{run_id}/log?stale=allow")
+    def output(self, run_id, node):
+        answer = node.call("GET", f"/api/v1/runs/{run_id}/log?stale=allow")
         return answer.body.decode()
 
-    def told(self, words):
-        wait_for(lambda: words in self.changing.log.read_text(), 60, words)
+    def wait_output(self, run_id, node):
+        wait_for(lambda: self.output(run_id, node) == "begun\n", what=f"the log at {node.name}")
+
+    def wait_logged(self, words, times=1):
+        wait_for(lambda: self.changing.log.read_text().count(words) >= times, what=words)
 
 
 def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
     with FleetThatChanges(tmp_path) as fleet:
         member, changing = fleet.nodes[0], fleet.changing
-        wait_for(lambda: member.get("/api/v1/cluster")["level"]["agreed"] >= 2, 20, "level 2")
         runs = []
         for role, voters, is_done in (
             ("worker", 2, lambda: fleet.role() == "worker"),
@@ -61,16 +61,17 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
         ):
             run_id, gate = fleet.start_run(f"before-{role}")
             fleet.restart_as(role)
-            fleet.told(f"becomes a {'worker' if role == 'worker' else 'member'} when those")
+            waits = f"becomes a {'worker' if role == 'worker' else 'member'} when those"
+            fleet.wait_logged(waits)
             changing.kill()
             changing.start()
-            time.sleep(2)
+            fleet.wait_logged(waits, times=2)
             gate.touch()
-            run = fleet.wait_run(run_id, seconds=60)
+            run = fleet.wait_run(run_id)
             runs.append(run_id)
             assert (run["state"], run["attempt"], run["node"]) == ("succeeded", 1, "n3")
-            wait_for(is_done, 90, f"it to be a {role}")
-            wait_for(lambda n=voters: member.get("/api/v1/cluster")["voters"] == n, 60, "voters")
+            wait_for(is_done, what=f"it to be a {role}")
+            wait_for(lambda n=voters: member.get("/api/v1/cluster")["voters"] == n, what="voters")
             assert changing.is_alive
             run_id, gate = fleet.start_run(f"as-{role}")
             gate.touch()
@@ -78,16 +79,16 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
             runs.append(run_id)
             for each in runs:
                 for node in fleet.nodes[:2]:
-                    assert fleet.output(each, node) == "begun\n"
+                    fleet.wait_output(each, node)
         assert fleet.witness.read_text().split() == runs
         for each in runs:
-            assert fleet.output(each, changing) == "begun\n"
+            fleet.wait_output(each, changing)
 
 
 def test_the_only_voter_stays_a_member_and_goes_on_working(tmp_path):
     with FleetThatChanges(tmp_path, 1) as fleet:
         fleet.restart_as("worker")
-        fleet.told("this node is no worker yet: n1 is the only node that votes")
+        fleet.wait_logged("this node is no worker yet: n1 is the only node that votes")
         fleet.wait_ready()
         run_id, gate = fleet.start_run("hello")
         gate.touch()

@@ -1,6 +1,7 @@
 """A cluster that was wholly down for three hours comes back: real processes under a shifted clock.
 
-All daemons are killed with SIGKILL and started again with libfaketime's clock three hours ahead.
+All daemons are killed with SIGKILL and started again with libfaketime's clock three hours ahead,
+and up to ten minutes more.
 The scripts run under the true clock and write down what they were launched for; the due ticks are
 counted here.
 """
@@ -20,7 +21,8 @@ pytestmark = pytest.mark.cluster
 
 HOURS = 3
 LATE_SECONDS = 30
-SETTLE_SECONDS = 90
+DECIDED_AHEAD = timedelta(seconds=5)
+"""A tick that is due so soon after the nodes were killed may have been decided before."""
 SCRIPT = 'echo "$CRONCORD_JOB $CRONCORD_NOMINAL_TIME $CRONCORD_TRIGGER" >> {witness}\n'
 
 
@@ -82,12 +84,20 @@ OUTAGES = [
 ]
 
 
-def shifted(hours: int) -> dict[str, str]:
+def outage_from(down: datetime) -> timedelta:
+    """Return the length of an outage that ends midway between two ticks of the ten-minute jobs.
+
+    So it does not depend on the time of day, or on how long a start takes, which tick is the newest.
+    """
+    return timedelta(hours=HOURS, seconds=(5 * 60 - int(down.timestamp())) % 600)
+
+
+def shifted(by: timedelta) -> dict[str, str]:
     """Return an environment whose processes see another time."""
     return {
         **os.environ,
         "LD_PRELOAD": str(FAKETIME[0]),
-        "FAKETIME": f"+{hours}h",
+        "FAKETIME": f"+{by.total_seconds():.0f}s",
     }
 
 
@@ -105,13 +115,20 @@ def ledger_of(node) -> list[dict]:
     return rows
 
 
-def wait_until_nothing_is_open(fleet: Fleet) -> None:
+def wait_until_caught_up(fleet: Fleet, down: datetime, back: datetime) -> None:
+    """Wait until each node has a record of each tick of the outage, and no run is active."""
+    due = {(job.name, tick) for job in OUTAGES for tick in job.ticks(down, back)}
+
+    def is_complete(rows: list[dict]) -> bool:
+        is_active = any(row["state"] in ("pending", "running") for row in rows)
+        recorded = {(row["job"], read(row["nominal_time"])) for row in rows}
+        return not is_active and due <= recorded and {"one-shot", "paused"} <= dict(recorded).keys()
+
     def is_settled() -> bool:
         catch_up = fleet.nodes[0].get("/api/v1/cluster")["catch_up"]
-        rows = [row for node in fleet.nodes for row in ledger_of(node)]
-        return not catch_up and not any(row["state"] in ("pending", "running") for row in rows)
+        return not catch_up and all(is_complete(ledger_of(node)) for node in fleet.nodes)
 
-    wait_for(is_settled, SETTLE_SECONDS, "everything to be caught up")
+    wait_for(is_settled, what="everything to be caught up")
 
 
 def launches(witness: Path) -> dict[str, list[datetime]]:
@@ -136,26 +153,26 @@ def test_after_three_hours_each_job_does_what_its_misfire_policy_says(tmp_path):
         fleet.nodes[0].post("/api/v1/jobs", one_shot)
         paused = Outage("paused", 10, "run_all").fields(witness) | {"paused": True}
         fleet.nodes[0].post("/api/v1/jobs", paused)
-        before = datetime.now(UTC)
         for node in fleet.nodes:
             node.kill()
         down = datetime.now(UTC)
-        environment = shifted(HOURS)
-        back = datetime.now(UTC) + timedelta(hours=HOURS)
+        outage = outage_from(down)
+        environment = shifted(outage)
+        back = down + outage
         for node in fleet.nodes:
             node.start(environment=environment)
-        fleet.wait_ready(60)
-        wait_until_nothing_is_open(fleet)
+        fleet.wait_ready()
+        wait_until_caught_up(fleet, down, back)
         fleet.leader().post("/api/v1/cluster/pause")
-        settled = datetime.now(UTC) + timedelta(hours=HOURS)
+        settled = datetime.now(UTC) + outage
         ledgers = {node.name: ledger_of(node) for node in fleet.nodes}
-        first = OUTAGES[0].ticks(down, back)[0]
+        first = OUTAGES[0].ticks(down + DECIDED_AHEAD, back)[0]
         told = fleet.leader().get(f"/api/v1/jobs/skips/why?at={first:%Y-%m-%dT%H:%M:%SZ}")
     ran = launches(witness)
     for name, rows in ledgers.items():
         for job in OUTAGES:
             mine = [row for row in rows if row["job"] == job.name]
-            judge(job, mine, ran[job.name], down=(before, down), up=(back, settled), node=name)
+            judge(job, mine, ran[job.name], down=down, up=(back, settled), node=name)
         (row,) = [row for row in rows if row["job"] == "one-shot"]
         assert (row["state"], row["trigger"]) == ("succeeded", "catch_up")
         assert ran["one-shot"] == [once]
@@ -171,7 +188,7 @@ def judge(job: Outage, rows: list[dict], ran: list[datetime], *, down, up, node:
     by_tick = defaultdict(list)
     for row in rows:
         by_tick[read(row["nominal_time"])].append(row)
-    due = job.ticks(down[1], up[0])
+    due = job.ticks(down + DECIDED_AHEAD, up[0])
     missed = [tick for tick in due if (up[0] - tick).total_seconds() > LATE_SECONDS + 5]
     assert len(missed) >= HOURS * 60 // job.minutes - 1
     first = min(read(row["decided_at"]) for row in rows if read(row["nominal_time"]) in missed)

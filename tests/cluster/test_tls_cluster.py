@@ -1,26 +1,26 @@
 """Three real nodes under TLS: they do all they do without it, and refuse who does not belong."""
 
 import contextlib
-import os
+import random
 import re
 import signal
 import socket
 import ssl
 import subprocess
-import time
-from datetime import datetime, timedelta
 
 import pytest
-from fleet import TOKEN, wait_for
+from fleet import HANG_SECONDS, TOKEN, wait_for
 from growing_fleet import GrowingFleet, start_in_vain
+from script_probes import EverySecond, Gate
 from tls_fleet import TlsFleet, arguments_of, croncord, init_tls, refuses_plain_http
+from tuned_nodes import STEADY, tuned
 
 pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
 def certified(tmp_path_factory):
-    with TlsFleet(tmp_path_factory.mktemp("tls")) as running:
+    with TlsFleet(tmp_path_factory.mktemp("tls")).running(tuned(STEADY)) as running:
         yield running
 
 
@@ -29,7 +29,7 @@ def serial_shown(node):
     host, _, port = node.url.rpartition("/")[2].partition(":")
     context = ssl.create_default_context(cafile=node.ca)
     with (
-        socket.create_connection((host, int(port)), timeout=5) as plain,
+        socket.create_connection((host, int(port)), timeout=HANG_SECONDS) as plain,
         context.wrap_socket(plain, server_hostname=host) as shown,
     ):
         return shown.getpeercert()["serialNumber"]
@@ -41,7 +41,7 @@ def metric(node, name):
 
 
 def _certified(shown):
-    return shown if shown["certificate_expires_at"] else None
+    return shown if shown["certificate_expires_at"] and shown["state"] == "up" else None
 
 
 def test_a_job_is_created_runs_on_each_node_and_its_output_is_read_through_others(certified):
@@ -59,11 +59,11 @@ def test_a_job_is_created_runs_on_each_node_and_its_output_is_read_through_other
         runs = fleet["n1"].get("/api/v1/runs?job=everywhere&state=succeeded")["items"]
         return runs if len(runs) == 3 else None
 
-    runs = wait_for(all_done, 30, "three runs")
+    runs = wait_for(all_done, what="three runs")
     assert {run["node"] for run in runs} == {"n1", "n2", "n3"}
     for run in runs:
         path = f"/api/v1/runs/{run['id']}"
-        wait_for(lambda path=path: len(fleet["n1"].get(path)["log"]["copies"]) == 3, 20, "copies")
+        wait_for(lambda path=path: len(fleet["n1"].get(path)["log"]["copies"]) == 3, what="copies")
         for node in fleet.nodes:
             log = node.call("GET", f"{path}/log").body
             assert log == f"hello from {run['node']}\n".encode()
@@ -71,21 +71,29 @@ def test_a_job_is_created_runs_on_each_node_and_its_output_is_read_through_other
         assert node.get("/api/v1/logs/search?q=hello")["nodes_not_answering"] == []
         path = f"/api/v1/nodes/{node.name}"
         shown = wait_for(  # told with the vitals, which may not have come yet
-            lambda node=node, path=path: _certified(node.get(path)), 20, "vitals of all nodes"
+            lambda node=node, path=path: _certified(node.get(path)), what="vitals of all nodes"
         )
         assert shown["http"] == node.url
-        assert shown["state"] == "up"
         assert shown["certificate_expires_at"] > "2027"
+
+
+def wait_all_is_well(*arguments, **environment):
+    """The command must succeed each time. A busy machine may cause a warning for a while."""
+
+    def is_well():
+        done = croncord(*arguments, **environment)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.startswith("All is well")
+
+    wait_for(is_well, what="all to be well")
 
 
 def test_curl_and_the_command_line_reach_it_and_others_are_told_what_to_do(certified):
     fleet, node = certified, certified["n1"]
     assert fleet.curl(node, "/api/v1/cluster").json()["quorum"]
     ask = ("cluster", "status", "--url", node.url)
-    given = croncord(*ask, "--token", TOKEN, "--ca", fleet.tls / "ca.pem")
-    assert given.stdout.startswith("All is well")
-    local = croncord(*ask, CRONCORD_DATA_DIR=str(node.data_dir))
-    assert local.stdout.startswith("All is well"), local.stderr
+    wait_all_is_well(*ask, "--token", TOKEN, "--ca", fleet.tls / "ca.pem")
+    wait_all_is_well(*ask, CRONCORD_DATA_DIR=str(node.data_dir))
     unknown = croncord(*ask, "--token", TOKEN, CRONCORD_DATA_DIR=str(fleet.directory))
     assert unknown.returncode == 3
     assert "--ca FILE" in unknown.stderr
@@ -113,24 +121,27 @@ def test_a_signed_in_browser_has_a_cookie_for_https_only(certified):
 
 def test_a_renewed_certificate_is_taken_on_hup_while_a_script_runs(certified):
     fleet, node = certified, certified["n1"]
-    script = "echo begun; sleep 4; echo done\n"
+    gate = Gate(fleet.directory / "long")
+    script = f"echo begun; {gate.wait}; echo done\n"
     target = {"nodes": ["n1"]}
     node.post(
         "/api/v1/jobs",
         {"name": "long", "script": script, "schedule": "@manual", "target": target},
     )
     run = node.post("/api/v1/jobs/long/run")["id"]
+    fleet.wait_run(run, "running")
     before, pid = serial_shown(node), node.process.pid
     left = metric(node, "croncord_certificate_expires_seconds")
     init_tls(fleet.tls, "--renew", "--name", "n1", "--days", "500")
     assert serial_shown(node) == before
     node.signal(signal.SIGHUP)
-    wait_for(lambda: serial_shown(node) != before, 10, "the new certificate")
+    wait_for(lambda: serial_shown(node) != before, what="the new certificate")
     assert metric(node, "croncord_certificate_expires_seconds") > left + 86400
     # The other nodes' next connections to it, on both ports, meet the new certificate.
     others = [other for other in fleet.nodes if other is not node]
     for other in others:
-        assert other.get("/api/v1/nodes/n1")["state"] == "up"
+        wait_for(lambda o=other: o.get("/api/v1/nodes/n1")["state"] == "up", what="n1 to be up")
+    gate.open()
     assert fleet.wait_run(run, node=others[0])["state"] == "succeeded"
     assert node.process.pid == pid
     assert node.is_alive
@@ -141,7 +152,7 @@ def test_a_renewed_certificate_is_taken_on_hup_while_a_script_runs(certified):
     (fleet.tls / "n1/cert.pem").write_text("half a file")
     shown = serial_shown(node)
     node.signal(signal.SIGHUP)
-    wait_for(lambda: "the certificate in use is kept" in node.log.read_text(), 10, "the refusal")
+    wait_for(lambda: "the certificate in use is kept" in node.log.read_text(), what="the refusal")
     assert serial_shown(node) == shown
     (fleet.tls / "n1/cert.pem").write_bytes(good)
 
@@ -158,10 +169,10 @@ def test_a_node_of_another_authority_is_kept_out_on_both_ports(certified, tmp_pa
     node.start()
     try:
         wait_for(
-            lambda: "not signed by this cluster's authority" in node.log.read_text(), 20, "it told"
+            lambda: "not signed by this cluster's authority" in node.log.read_text(), what="it told"
         )
         down = f"/api/v1/nodes/{node.name}"
-        wait_for(lambda: leader.get(down)["state"] == "down", 20, "it counted as down")
+        wait_for(lambda: leader.get(down)["state"] == "down", what="it counted as down")
         status = leader.get("/api/v1/cluster")
         assert (status["leader"], status["term"], status["quorum"]) == (leader.name, term, True)
     finally:
@@ -171,26 +182,40 @@ def test_a_node_of_another_authority_is_kept_out_on_both_ports(certified, tmp_pa
         fleet.wait_ready()
 
 
+def is_closed_by_node(connection):
+    try:
+        return connection.recv(65536, socket.MSG_DONTWAIT) == b""
+    except BlockingIOError:
+        return False
+    except ConnectionError:
+        return True
+
+
 def test_strangers_on_both_ports_cost_nothing(certified):
     fleet, node = certified, certified["n2"]
     lines = len(node.log.read_text().splitlines())
     status = node.get("/api/v1/cluster")
     ports = [int(text.rpartition(":")[2]) for text in (node.url, node.raft)]
-    strangers = []
+    strangers, noise = [], random.Random(1)
     for _ in range(100):
         for port in ports:
             stranger = socket.create_connection(("127.0.0.1", port))
             strangers.append(stranger)
             with contextlib.suppress(ConnectionError):  # it may be shown the door in between
                 if len(strangers) % 3:
-                    stranger.sendall(b"\x16\x03\x01\x02\x00" + os.urandom(200))
+                    stranger.sendall(b"\x16\x03\x01\x02\x00" + noise.randbytes(200))
                 if len(strangers) % 7 == 0:
-                    stranger.sendall(os.urandom(3000))
-    for _ in range(20):
+                    stranger.sendall(noise.randbytes(3000))
+
+    def are_all_dropped():
         assert node.get("/api/v1/cluster?stale=allow")["leader"] == status["leader"]
-        time.sleep(0.05)
-    for stranger in strangers:
-        stranger.close()
+        return all(map(is_closed_by_node, strangers))
+
+    try:
+        wait_for(are_all_dropped, what="the node to close the connections")
+    finally:
+        for stranger in strangers:
+            stranger.close()
     after = fleet["n1"].get("/api/v1/cluster")
     assert (after["leader"], after["term"]) == (status["leader"], status["term"])
     told = node.log.read_text().splitlines()[lines:]
@@ -201,31 +226,17 @@ def test_strangers_on_both_ports_cost_nothing(certified):
 def test_a_running_cluster_moves_to_tls_by_two_rolling_restarts_and_back(tmp_path):
     with TlsFleet(tmp_path, certified=False) as fleet:
         node = fleet["n1"]
-        witness = tmp_path / "witness"
-        witness.touch()
-        node.post(
-            "/api/v1/jobs",
-            {
-                "name": "tick",
-                "schedule": "* * * * * *",
-                "overlap": "allow",
-                "script": f'echo "$CRONCORD_NOMINAL_TIME" >> {witness}\n',
-            },
-        )
-        wait_for(witness.read_text, 20, "the first line")
+        ticks = EverySecond(fleet)
         for arguments in (("--tls-mode", "allow"), ()):
             for each in fleet.nodes:
                 fleet.restart(each, *arguments)
         for each in fleet.nodes:
-            assert each.get(f"/api/v1/nodes/{each.name}")["http"] == each.url
+            path = f"/api/v1/nodes/{each.name}"
+            wait_for(lambda n=each, path=path: n.get(path)["http"] == n.url, what="its new URL")
             assert each.url.startswith("https:")
             assert "HTTPS" in refuses_plain_http(each.url)
-        node.post("/api/v1/jobs/tick/pause")
-        time.sleep(2)
-        told = sorted(datetime.fromisoformat(line) for line in witness.read_text().split())
-        seconds = (told[-1] - told[0]).total_seconds()
-        assert told == [told[0] + timedelta(seconds=n) for n in range(int(seconds) + 1)]
-        assert seconds > 5
+        ticks.wait_runs(7)
+        ticks.assert_ran_once_each_second()
         fleet.restart(node, "--tls-mode", "allow")
 
 
@@ -255,7 +266,7 @@ def test_a_machine_joins_with_its_own_certificate_and_is_told_the_authority(tmp_
         fleet.give(second, fleet.make_token()["token"])
         fleet.take(second)
         assert (second.data_dir / "cluster-ca.pem").read_bytes() == (tls / "ca.pem").read_bytes()
-        assert fleet.roles() == {"n1": "leader", "n2": "follower"}
+        fleet.wait_voters("n1", "n2")
         assert second.stop() == 0
         second.start()
-        wait_for(lambda: fleet.is_member(second), 40, "the restarted node")
+        wait_for(lambda: fleet.is_member(second), what="the restarted node")

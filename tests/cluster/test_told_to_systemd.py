@@ -6,10 +6,10 @@ import resource
 import signal
 import subprocess
 import sys
-import time
 
+import psutil
 import pytest
-from fleet import Fleet, free_ports
+from fleet import HANG_SECONDS, Fleet, free_ports, wait_for
 from notify_socket import NotifySocket
 
 pytestmark = pytest.mark.cluster
@@ -40,9 +40,9 @@ def test_a_node_without_a_majority_has_started_and_says_what_it_lacks(tmp_path):
             other_end.wait("READY")
             first.signal(signal.SIGTERM)
             other_end.wait("STOPPING")
-            assert first.process.wait(60) == 0
+            assert first.process.wait(HANG_SECONDS) == 0
         finally:
-            fleet.__exit__()
+            fleet.close()
 
 
 def test_a_node_that_is_stopped_is_not_heard_of_and_its_scripts_know_nothing_of_it(tmp_path):
@@ -67,21 +67,22 @@ def test_a_node_that_is_stopped_is_not_heard_of_and_its_scripts_know_nothing_of_
             assert int(node.call("GET", f"/api/v1/runs/{run['id']}/log").body) == soft
             assert f"process_max_fds {hard}" in node.call("GET", "/metrics").body.decode()
             node.signal(signal.SIGSTOP)
-            time.sleep(0.2)  # what was under way arrives
+            daemon = psutil.Process(node.process.pid)
+            wait_for(lambda: daemon.status() == psutil.STATUS_STOPPED, what="the node to stop")
             other_end.forget()
-            time.sleep(2)
-            assert other_end.messages() == []
             node.signal(signal.SIGCONT)
             other_end.wait("WATCHDOG")
+            # No child process feeds the watchdog in its place, so a stopped node is silent.
+            assert other_end.senders == {daemon.pid}
         finally:
-            fleet.__exit__()
+            fleet.close()
 
 
 def test_a_watchdog_s_signal_leaves_in_the_log_where_the_node_was(tmp_path):
     with Fleet(tmp_path, 1) as fleet:
         (node,) = fleet.nodes
         node.signal(signal.SIGABRT)
-        assert node.process.wait(30) == -signal.SIGABRT
+        assert node.process.wait(HANG_SECONDS) == -signal.SIGABRT
         log = node.log.read_text()
         assert "Fatal Python error: Aborted" in log
         assert "_run_once" in log, "the event loop's stack"
@@ -98,10 +99,10 @@ def test_a_node_that_nobody_lets_in_has_started_and_waits(tmp_path):
             other_end.wait("STATUS", "waits to be let into the cluster")
             other_end.forget()
             other_end.wait("WATCHDOG")
-            assert node.stop(60) == 0
+            assert node.stop() == 0
             other_end.wait("STOPPING")
         finally:
-            fleet.__exit__()
+            fleet.close()
 
 
 @pytest.mark.parametrize(
@@ -123,7 +124,7 @@ def test_where_trying_again_is_in_vain_the_exit_status_says_so(tmp_path, setting
             capture_output=True,
             text=True,
             check=False,
-            timeout=60,
+            timeout=HANG_SECONDS,
         )
         assert ended.returncode == status, ended.stderr
         assert ({"READY": "1"} in other_end.messages()) == (status == 79)

@@ -1,10 +1,12 @@
 """Machines that only run jobs, as real processes beside three members."""
 
 import hashlib
-import time
+import random
+from functools import partial
 
 import pytest
-from fleet import Fleet, FleetNode, free_ports, wait_for
+from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
+from script_probes import Gate
 
 from croncord.errors import NodeRemoved
 
@@ -12,7 +14,8 @@ pytestmark = pytest.mark.cluster
 
 ON_WORKERS = {"schedule": "@manual", "target": {"labels": {"kind": "worker"}}}
 COUNT = """
-for n in $(seq 1 {lines}); do echo "line $n"; sleep 0.1; done
+n=0
+while {gate.is_closed}; do echo "line $((++n))"; echo $n >>{counted}; sleep 0.1; done
 echo "$CRONCORD_RUN_ID" >>{witness}
 """
 
@@ -20,11 +23,8 @@ echo "$CRONCORD_RUN_ID" >>{witness}
 class FleetWithWorker(Fleet):
     """Three members and a worker that came with a join token."""
 
-    def __enter__(self):
-        super().__enter__()
-        wait_for(
-            lambda: self.nodes[0].get("/api/v1/cluster")["level"]["agreed"] >= 2, 20, "level 2"
-        )
+    def start_cluster(self):
+        super().start_cluster()
         joins = [word for node in self.nodes for word in ("--join", node.url)]
         token_file = self.directory / "join-token"
         made = self.nodes[0].post("/api/v1/cluster/join-token", {"role": "worker"}, expect=(201,))
@@ -33,12 +33,7 @@ class FleetWithWorker(Fleet):
         arguments = [*joins, "--join-token-file", str(token_file), "--role", "worker"]
         self.worker = FleetNode(self, "w1", *free_ports(2), [*arguments, "--label", "kind=worker"])
         self.worker.start()
-        wait_for(lambda: self.view()["state"] == "up", 40, "the worker to be heard")
-        return self
-
-    def __exit__(self, *error):
-        self.nodes.append(self.worker)
-        super().__exit__(*error)
+        wait_for(lambda: self.view()["state"] == "up", what="the worker to be heard")
 
     def view(self):
         nodes = self.alive()[0].get("/api/v1/nodes")["items"]
@@ -58,43 +53,51 @@ class FleetWithWorker(Fleet):
         return next(node for node in self.nodes if node.url in told[-1])
 
 
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory):
+    with FleetWithWorker(tmp_path_factory.mktemp("workers")) as running:
+        yield running
+
+
 @pytest.fixture
-def fleet(tmp_path):
+def own_fleet(tmp_path):
     with FleetWithWorker(tmp_path) as running:
         yield running
 
 
-def test_a_worker_runs_jobs_is_killed_in_and_is_removed_for_good(fleet):
+def test_a_worker_runs_jobs_is_killed_in_and_is_removed_for_good(own_fleet):
+    fleet = own_fleet
     assert (fleet.view()["role"], fleet.view()["http"]) == ("worker", "")
-    status = fleet.nodes[0].get("/api/v1/cluster")
-    assert (status["voters"], status["health"]["verdict"]) == (3, "ok")
+    status = partial(fleet.nodes[0].get, "/api/v1/cluster")
+    assert status()["voters"] == 3
+    wait_for(lambda: status()["health"]["verdict"] == "ok", what="a healthy cluster")
 
     run_id = fleet.start_run("hello", "echo hello; exit 3")
     run = fleet.wait_run(run_id)
     assert (run["state"], run["exit_code"], run["node"]) == ("failed", 3, "w1")
     for node in fleet.nodes:
-        wait_for(lambda node=node: fleet.output(run_id, node) == "hello\n", 10, "its output")
+        wait_for(lambda node=node: fleet.output(run_id, node) == "hello\n", what="its output")
 
-    run_id = fleet.start_run("long", "echo begun; sleep 300")
+    run_id = fleet.start_run("long", "echo begun; sleep 3600")
     for node in fleet.nodes:
-        wait_for(lambda node=node: fleet.output(run_id, node) == "begun\n", 10, "live output")
+        wait_for(lambda node=node: fleet.output(run_id, node) == "begun\n", what="live output")
     fleet.nodes[1].post(f"/api/v1/runs/{run_id}/kill")
     run = fleet.wait_run(run_id, "killed")
     assert run["kill"]["confirmed_at"]
 
-    fleet.nodes[2].call("DELETE", "/api/v1/nodes/w1")
-    assert fleet.worker.process.wait(20) == NodeRemoved.exit_code
+    fleet.nodes[2].change("DELETE", "/api/v1/nodes/w1")
+    assert fleet.worker.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     assert "w1 was removed from the cluster" in fleet.worker.log.read_text()
     fleet.worker.start()
-    assert fleet.worker.process.wait(20) == NodeRemoved.exit_code
+    assert fleet.worker.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
 
 
-def test_secrets_and_the_files_of_the_job_before_reach_a_worker(fleet):
+def test_secrets_and_the_files_of_the_job_before_reach_a_worker(fleet, tmp_path):
     member = fleet.nodes[0]
-    assert member.call("PUT", "/api/v1/secrets/KEY", {"value": "hidden"}).status == 200
-    leave = (
-        'printf %s "$KEY" | sha256sum; cd "$CRONCORD_FILES"; head -c 3000000 /dev/urandom >big; '
-    )
+    member.change("PUT", "/api/v1/secrets/KEY", {"value": "hidden"}, expect=(200,))
+    source = tmp_path / "source"
+    source.write_bytes(random.Random(1).randbytes(3_000_000))
+    leave = f'printf %s "$KEY" | sha256sum; cd "$CRONCORD_FILES"; cp {source} big; '
     read = 'sha256sum <"$CRONCORD_UPSTREAM_FILES/leave/big"'
     jobs = (
         {"name": "leave", "script": leave + "sha256sum <big", "secrets": ["KEY"]},
@@ -112,27 +115,43 @@ def test_secrets_and_the_files_of_the_job_before_reach_a_worker(fleet):
         rows = member.get("/api/v1/runs?job=read")["items"]
         return rows and rows[0]["id"]
 
-    after = fleet.wait_run(wait_for(following, 30, "the job after it"))
+    after = fleet.wait_run(wait_for(following, what="the job after it"))
     assert after["state"] == "succeeded"
     assert fleet.output(after["id"], member) == f"{of_file}\n"
 
 
 def test_a_script_on_a_worker_outlives_its_member_and_its_daemon(fleet, tmp_path):
-    witness = tmp_path / "witness"
-    script = COUNT.format(lines=80, witness=witness)
-    run_id = fleet.start_run("count", script)
+    witness, counted, gate = tmp_path / "witness", tmp_path / "counted", Gate(tmp_path / "gate")
+    counted.touch()
+
+    def printed():
+        return len(counted.read_text().split())
+
+    def wait_more_lines():
+        wanted = printed() + 10
+        wait_for(lambda: printed() >= wanted, what="the script to print more")
+
+    run_id = fleet.start_run("count", COUNT.format(gate=gate, counted=counted, witness=witness))
     fleet.wait_run(run_id, "running")
-    time.sleep(1)
+    wait_more_lines()
     member = fleet.member_of_worker()
     member.kill()
-    time.sleep(2)
+    wait_for(lambda: fleet.member_of_worker() is not member, what="the worker to use another")
+    wait_more_lines()
     fleet.worker.kill()
+    connections = fleet.worker.log.read_text().count("connected to")
     fleet.worker.start()
-    run = fleet.wait_run(run_id, seconds=60)
+    wait_for(
+        lambda: fleet.worker.log.read_text().count("connected to") > connections,
+        what="the restarted worker to connect",
+    )
+    wait_more_lines()
+    gate.open()
+    run = fleet.wait_run(run_id)
     assert (run["state"], run["attempt"], run["node"]) == ("succeeded", 1, "w1")
     assert witness.read_text().split() == [run_id]
-    whole = "".join(f"line {n}\n" for n in range(1, 81))
+    whole = "".join(f"line {n}\n" for n in range(1, printed() + 1))
     member.start()
-    wait_for(lambda: member.call("GET", "/readyz").status == 200, 40, "the member to be back")
+    wait_for(member.is_ready, what="the member to be back")
     for node in fleet.nodes:
-        wait_for(lambda node=node: fleet.output(run_id, node) == whole, 20, "the whole output")
+        wait_for(lambda node=node: fleet.output(run_id, node) == whole, what="the whole output")

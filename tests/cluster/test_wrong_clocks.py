@@ -1,13 +1,13 @@
 """Real nodes whose clocks are wrong for a while."""
 
 import os
-import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
 from fake_clocks import ClockFleet, SleepyMachine, needs_faketime
 from fleet import Fleet, wait_for
 from releases import releases
+from tuned_nodes import tuned
 
 pytestmark = pytest.mark.cluster
 
@@ -25,11 +25,16 @@ def nominal(row: dict) -> datetime:
     return datetime.fromisoformat(row["nominal_time"])
 
 
-def ran_about_now(node) -> bool:
-    """Whether a tick of the last seconds has run."""
-    since, until = ((datetime.now(UTC) + timedelta(seconds=s)).strftime(STAMP) for s in (-5, 5))
-    found = f"job=tick&state=succeeded&since={since}&until={until}&limit=1"
-    return bool(node.get(f"/api/v1/runs?{found}")["items"])
+def wait_ran_from_now_on(node, count: int = 1) -> None:
+    """Wait until runs of so many scheduled times between this call and the true time have succeeded."""
+    since = (datetime.now(UTC) + timedelta(seconds=1)).strftime(STAMP)
+    wait_for(lambda: len(times_run_since(node, since)) >= count, what=f"{count} scheduled runs")
+
+
+def times_run_since(node, since: str) -> set[datetime]:
+    until = (datetime.now(UTC) + timedelta(seconds=2)).strftime(STAMP)
+    found = f"job=tick&state=succeeded&since={since}&until={until}&limit=1000"
+    return set(map(nominal, node.get(f"/api/v1/runs?{found}")["items"]))
 
 
 @needs_faketime
@@ -48,17 +53,16 @@ def test_jobs_that_an_earlier_release_left_waiting_for_a_wrong_time_go_on(tmp_pa
                 nominal(row) - datetime.now(UTC) > HOUR / 4
                 for row in rows_of(node, "tick", limit=1)
             ),
-            120,
-            "a run that is due in a while",
+            what="a run that is due in a while",
         )
         node.stop()
         node.release = None
         fleet.set_clock(node, "+0")
         fleet.start(node)
         fleet.wait_ready()
-        wait_for(lambda: ran_about_now(node), 60, "jobs to go on")
-        told = node.get("/api/v1/runs?job=tick&reason=clock_set_back&limit=1")["items"]
-    assert told  # rows of the minutes that never were may stand before it
+        wait_ran_from_now_on(node)
+        # Rows of the minutes that never were may stand before it.
+        assert node.get("/api/v1/runs?job=tick&reason=clock_set_back&limit=1")["items"]
 
 
 @needs_faketime
@@ -70,15 +74,20 @@ def test_nobody_follows_one_clock_and_no_script_begins_before_its_time(tmp_path)
         see = (
             f'echo "$CRONCORD_NODE $CRONCORD_NOMINAL_TIME $({variables} date +%s.%N)" >> {witness}'
         )
-        leader = fleet.leader()
-        slow, _ = fleet.followers()
+        slow = fleet.followers()[0]
+        assert slow.stop() == 0
         fleet.set_clock(slow, "-0.4")
+        fleet.start(slow)
+        fleet.wait_ready()
         slow.post("/api/v1/jobs", {**EACH_SECOND, "script": see, "target": {"every_node": True}})
-        wait_for(lambda: ran_about_now(leader), 60, "the first runs")
+        names = {"n1", "n2", "n3"}
+        wait_for(lambda: names <= set(witness.read_text().split()), what="a run on each node")
+        leader, other, _ = fleet.leader_first()
+        offset = "-0.4" if leader is slow else "+0"
         fleet.set_clock(leader, "+2d")
-        time.sleep(5)
-        fleet.set_clock(leader, "+0")
-        wait_for(lambda: ran_about_now(leader), 60, "jobs to go on")
+        wait_ran_from_now_on(other, 5)
+        fleet.set_clock(leader, offset)
+        wait_ran_from_now_on(leader, 2)
         rows = rows_of(slow, "tick")
         status = slow.get("/api/v1/jobs/tick")
     assert max(map(nominal, rows)) - datetime.now(UTC) < HOUR
@@ -104,20 +113,20 @@ def test_a_clock_that_is_far_ahead_deletes_no_history(tmp_path):
             fleet.wait_run(node.post("/api/v1/jobs/short/run")["id"])
         node.stop()
         fleet.set_clock(node, "+100d")
+        node.PROGRAM = tuned({"logs.retention.PASS_SECONDS": 1.0})
         fleet.start(node)
         fleet.wait_ready()
-        wait_for(lambda: len(rows_of(node, "short")) == 1, 90, "a pass of the retention")
+        wait_for(lambda: len(rows_of(node, "short")) == 1, what="a pass of the retention")
         assert [row["id"] for row in rows_of(node, "kept")] == [kept]
         assert b"precious" in node.call("GET", f"/api/v1/runs/{kept}/log").body
 
 
 def test_a_machine_that_slept_catches_up_at_once(tmp_path):
     machine = SleepyMachine(tmp_path)
-    with Fleet(tmp_path, 1) as fleet:
-        (node,) = fleet.nodes
-        node.stop()
-        node.start(environment={**os.environ, **machine.environment})
-        fleet.wait_ready()
+    fleet = Fleet(tmp_path, 1)
+    (node,) = fleet.nodes
+    node.start(environment={**os.environ, **machine.environment})
+    with fleet:
         schedule = (
             f"{(datetime.now(UTC).minute + 30) % 60} * * * *"  # so none is due during the test
         )
@@ -128,8 +137,11 @@ def test_a_machine_that_slept_catches_up_at_once(tmp_path):
         machine.sleep(3 * 3600)
         wait_for(
             lambda: "succeeded" in {row["state"] for row in rows_of(node, "run_once")},
-            60,
-            "a run that was due meanwhile",
+            what="a run that was due meanwhile",
+        )
+        wait_for(
+            lambda: all(len(rows_of(node, policy)) >= 3 for policy in ("skip", "run_once")),
+            what="a record of each hour",
         )
         states = {
             policy: [row["state"] for row in rows_of(node, policy)]

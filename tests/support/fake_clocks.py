@@ -7,11 +7,11 @@ import os
 import shutil
 import subprocess
 import time
+from email.utils import parsedate_to_datetime
 from pathlib import Path
-from typing import Self
 
 import pytest
-from fleet import Fleet, FleetNode
+from fleet import Fleet, FleetNode, wait_for
 
 LIBRARIES = (
     "/usr/lib/*/faketime/libfaketimeMT.so.1",
@@ -20,6 +20,7 @@ LIBRARIES = (
 )
 FAKETIME = [path for pattern in LIBRARIES for path in Path("/").glob(pattern[1:])]
 LOOK_SECONDS = 1  # how often a program reads how far off its clock is
+_UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
 needs_faketime = pytest.mark.skipif(
     not FAKETIME, reason="needs libfaketime: apt-get install libfaketime"
 )
@@ -28,12 +29,10 @@ needs_faketime = pytest.mark.skipif(
 class ClockFleet(Fleet):
     """A cluster whose machines' clocks can be set while it runs."""
 
-    def __enter__(self) -> Self:
+    def start_nodes(self) -> None:
         for node in self.nodes:
             self.set_clock(node, "+0")
             self.start(node)
-        self.wait_ready()
-        return self
 
     def start(self, node: FleetNode) -> None:
         """Start a node that sees its own clock."""
@@ -50,13 +49,23 @@ class ClockFleet(Fleet):
         }
 
     def set_clock(self, node: FleetNode, off: str) -> None:
-        """Have a machine's clock off by so much: `+2d`, `-0.3`. Returns when each program sees it."""
+        """Have a machine's clock off by so much: `+2d`, `-0.3`. Returns when the node shows that time.
+
+        A running node shows whole seconds only: stop it for a smaller change.
+        """
         aside = self.directory / f"{node.name}.new"
         aside.write_text(f"{off}\n")
         aside.replace(self.directory / f"{node.name}.clock")
         (self.directory / f"{node.name}.clock").chmod(0o644)
         if node.is_alive:
-            time.sleep(2 * LOOK_SECONDS + 0.1)  # it counts whole seconds
+            seconds = float(off.rstrip("mhd")) * _UNIT_SECONDS.get(off[-1], 1)
+            wait_for(lambda: _is_off_by(node, seconds), what=f"{node.name} to be off by {off}")
+
+
+def _is_off_by(node: FleetNode, seconds: float) -> bool:
+    before = time.time()
+    shown = parsedate_to_datetime(node.call("GET", "/healthz").headers["Date"]).timestamp()
+    return before - 1 <= shown - seconds <= time.time()
 
 
 class SleepyMachine:

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
+from fleet import HANG_SECONDS, TOKEN, Fleet, FleetNode, free_ports, wait_for
 
 
 class GrowingFleet(Fleet):
@@ -42,14 +42,22 @@ class GrowingFleet(Fleet):
         self.nodes = [other for other in self.nodes if other.name != node.name]
         self.nodes.append(node)
         node.start()
-        wait_for(lambda: self.is_member(node), 40, f"{node.name} to be a member")
+        wait_for(lambda: self.is_member(node), what=f"{node.name} to be a member")
+
+    def wait_voters(self, *names: str) -> None:
+        """Wait until each living node lists exactly these nodes, one as leader and the others as followers."""
+        expected = (sorted(names), ["follower"] * (len(names) - 1) + ["leader"])
+
+        def is_listed() -> bool:
+            views = [self.roles(node) for node in self.alive()]
+            return all((sorted(roles), sorted(roles.values())) == expected for roles in views)
+
+        wait_for(is_listed, what=f"the voters {names}")
 
     def is_member(self, node: FleetNode) -> bool:
-        if not node.is_alive:
-            raise AssertionError(f"{node.name} ended:\n{node.log.read_text()[-2000:]}")
+        if not node.is_ready():
+            return False
         try:
-            if node.call("GET", "/readyz").status != 200:
-                return False
             view = node.get(f"/api/v1/nodes/{node.name}")
         except (OSError, AssertionError):
             return False
@@ -76,7 +84,7 @@ class GrowingFleet(Fleet):
             input=answer,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=HANG_SECONDS,
             check=False,
         )
 
@@ -85,7 +93,7 @@ def start_in_vain(node: FleetNode, status: int = 2) -> str:
     """Start a node that must refuse to, with that exit status; returns what it said."""
     node.log.write_text("")
     node.start()
-    assert node.process.wait(40) == status
+    assert node.process.wait(HANG_SECONDS) == status
     return node.log.read_text()
 
 

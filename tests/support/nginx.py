@@ -44,7 +44,7 @@ def nginx_before(fleet, directory, path=""):
     command = ["nginx", "-p", str(directory), "-c", "nginx.conf", "-e", str(directory / "log")]
     with subprocess.Popen(command) as process:
         try:
-            wait_for(lambda: _answers(process, port), 20, "nginx to answer")
+            wait_for(lambda: _answers(process, port), what="nginx to answer")
             yield port
         finally:
             process.terminate()

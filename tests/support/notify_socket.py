@@ -2,7 +2,12 @@
 
 import contextlib
 import socket
+import struct
 import time
+
+from fleet import HANG_SECONDS
+
+_CREDENTIALS = struct.Struct("3i")
 
 
 class NotifySocket:
@@ -12,8 +17,11 @@ class NotifySocket:
         """Take a path, or `@name` for an abstract one."""
         self.address = address
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         self._socket.bind(f"\0{address[1:]}" if address.startswith("@") else address)
         self.heard: list[dict[str, str]] = []
+        self.senders: set[int] = set()
+        """Ids of the processes whose messages were received."""
 
     def __enter__(self):
         return self
@@ -26,7 +34,10 @@ class NotifySocket:
         self._socket.setblocking(False)
         with contextlib.suppress(BlockingIOError):
             while True:
-                lines = self._socket.recv(65536).decode().split("\n")
+                room = socket.CMSG_SPACE(_CREDENTIALS.size)
+                data, ((_, _, credentials),), *_ = self._socket.recvmsg(65536, room)
+                self.senders.add(_CREDENTIALS.unpack(credentials)[0])
+                lines = data.decode().split("\n")
                 self.heard.append(dict(line.split("=", 1) for line in lines))
         return self.heard
 
@@ -35,7 +46,7 @@ class NotifySocket:
         self.messages()
         self.heard = []
 
-    def wait(self, name: str, text: str = "", *, seconds: float = 60) -> dict[str, str]:
+    def wait(self, name: str, text: str = "", *, seconds: float = HANG_SECONDS) -> dict[str, str]:
         """Return the first message with that name and, within its value, that text."""
         deadline = time.monotonic() + seconds
         while True:

@@ -7,6 +7,9 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
+from fleet import wait_for
+
 PLACES = """
 set -e
 mount --make-rprivate /
@@ -24,14 +27,27 @@ def can_run() -> bool:
 
 
 @contextlib.contextmanager
-def system_cron(place: Path, crontab: str, **environment: str) -> Iterator[None]:
+def system_cron(place: Path, crontab: str, **environment: str) -> Iterator[subprocess.Popen]:
     """Have it run the lines of a system crontab, in mounts of its own."""
     (place / "none").mkdir(parents=True)
     (place / "crontab").write_text(crontab)
     command = ["unshare", "--mount", "sh", "-c", PLACES, "sh", str(place)]
     daemon = subprocess.Popen(command, env={**os.environ, **environment})
     try:
-        yield
+        yield daemon
     finally:
         daemon.terminate()
         daemon.wait()
+
+
+def finish_commands(daemon: subprocess.Popen) -> None:
+    """Stop cron, and wait until the commands that it has started have ended."""
+    cron = psutil.Process(daemon.pid)
+    cron.suspend()
+    try:
+        wait_for(
+            lambda: all(child.status() == psutil.STATUS_ZOMBIE for child in cron.children()),
+            what="the commands of cron to end",
+        )
+    finally:
+        daemon.kill()

@@ -8,7 +8,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from fleet import TOKEN, Answer, Fleet
+from fleet import HANG_SECONDS, TOKEN, Answer, Fleet
 
 
 def croncord(*arguments, **environment):
@@ -18,7 +18,7 @@ def croncord(*arguments, **environment):
         [sys.executable, "-m", "croncord", *map(str, arguments)],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=HANG_SECONDS,
         check=False,
         env=clean | environment,
     )
@@ -71,7 +71,7 @@ class TlsFleet(Fleet):
         """Ask with curl, as an operator would."""
         asked = subprocess.run(
             [
-                *("curl", "-sS", "--max-time", "10", "-w", "\n%{http_code}"),
+                *("curl", "-sS", "--max-time", str(HANG_SECONDS), "-w", "\n%{http_code}"),
                 *("--cacert", str(self.tls / "ca.pem"), "-H", f"Authorization: Bearer {TOKEN}"),
                 *options,
                 node.url + path,
@@ -87,5 +87,5 @@ class TlsFleet(Fleet):
 def refuses_plain_http(url: str) -> str:
     """Ask an HTTPS port without TLS; returns what it says."""
     with pytest.raises(urllib.error.HTTPError, match="400") as refused:
-        urllib.request.urlopen(url.replace("https:", "http:"), timeout=5)  # noqa: S310
+        urllib.request.urlopen(url.replace("https:", "http:"), timeout=HANG_SECONDS)  # noqa: S310
     return refused.value.read().decode()
