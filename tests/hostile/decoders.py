@@ -17,9 +17,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-import atheris
+if __name__ == "__main__":
+    import atheris
 
-with atheris.instrument_imports(include=["croncord"]):
+    _instrumented = atheris.instrument_imports(include=["croncord"])
+else:  # a test that only needs the targets
+    _instrumented = contextlib.nullcontext()
+
+with _instrumented:
     import msgspec
 
     from croncord.ansi import line_html

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from hostile_stage import port_of, read_all, send_raw
 from hostile_table import A_JOB, row, status_of
+from waiting import HANG_SECONDS
 
 
 @contextmanager
@@ -28,7 +29,7 @@ def _control(stage):
 def control(name, data):
     def send(stage):
         with _control(stage) as sock:
-            sock.settimeout(2)
+            sock.settimeout(HANG_SECONDS)
             for piece in [data] if isinstance(data, bytes) else data:
                 sock.sendall(piece)
             sock.shutdown(socket.SHUT_WR)
@@ -60,9 +61,7 @@ def tls(name, data, *answers):
     return row(
         name,
         "https",
-        lambda stage: status_of(
-            send_raw(stage.certified.url.rpartition("/")[2], data, patience_seconds=1)
-        ),
+        lambda stage: status_of(send_raw(stage.certified.url.rpartition("/")[2], data)),
         *answers,
     )
 
@@ -72,7 +71,7 @@ def _as_a_node_without_certificate(stage):
     context.set_alpn_protocols(["croncord-node"])
     port = port_of(stage.certified.url)
     with (
-        socket.create_connection(("127.0.0.1", port), timeout=10) as plain,
+        socket.create_connection(("127.0.0.1", port), timeout=HANG_SECONDS) as plain,
         context.wrap_socket(plain, server_hostname="127.0.0.1") as sock,
     ):
         sock.sendall(b"GET /internal/v1/ledger/days HTTP/1.1\r\nHost: localhost\r\n\r\n")

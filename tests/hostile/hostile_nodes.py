@@ -9,7 +9,8 @@ from pathlib import Path
 import msgspec
 from hostile_stage import STEP, address_of, send_endlessly, send_raw, strangers
 from hostile_table import GIGABYTE, by, row, status_of
-from wire_ends import End, turn_until
+from waiting import wait_until
+from wire_ends import End
 
 from croncord.raft.wire.transport import HANDSHAKES_MAX
 
@@ -103,7 +104,7 @@ def raft(name, data):
 
     def send(stage):
         sent = data(stage) if callable(data) else data
-        answer = send_raw(stage.node.raft, sent, patience_seconds=1)
+        answer = send_raw(stage.node.raft, sent)
         assert len(answer) < 4096
         return "closed" if not answer else "greeted, then closed"
 
@@ -115,7 +116,10 @@ def _knocks_with(secret):
         end = End("n0", secret)
         try:
             end.knows_address("n1", stage.node.raft)
-            assert not turn_until(lambda: end.connected, end, turns=400)
+            wait_until(
+                lambda: end.turn() or end.connected or end.transport.unreached(), "a refusal"
+            )
+            assert not end.connected
         finally:
             end.transport.destroy()
         return "never let in"

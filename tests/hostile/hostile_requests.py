@@ -23,7 +23,7 @@ LOGIN = "/login"
 
 def raw(name, data, *answers):
     def send(stage):
-        return status_of(send_raw(address_of(stage.node), data, patience_seconds=1))
+        return status_of(send_raw(address_of(stage.node), data))
 
     return row(name, "http", send, *answers)
 

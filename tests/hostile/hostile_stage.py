@@ -2,7 +2,6 @@
 
 import contextlib
 import http.client
-import select
 import socket
 import time
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 from fleet import Fleet, FleetNode, wait_for
 from hostile_markup import FIELDS, NODE_LABEL, NODE_NAME, RUN_ENVIRONMENT, SCRIPT, mark
+from waiting import HANG_SECONDS
 
 from croncord.peer_auth import PeerSigner
 
@@ -56,7 +56,7 @@ class Stage:
     def http(self, method, path, body=None, *, caller="nobody", node=None, **headers):
         """Ask one node as somebody; returns status, headers and body."""
         sent = {**self.credentials[caller], **{k.replace("_", "-"): v for k, v in headers.items()}}
-        connection = http.client.HTTPConnection(address_of(node or self.node), timeout=30)
+        connection = http.client.HTTPConnection(address_of(node or self.node), timeout=HANG_SECONDS)
         try:
             connection.request(method, path, body, sent)
             answer = connection.getresponse()
@@ -130,14 +130,11 @@ def forget_peak(node):
     Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")
 
 
-def send_raw(address, data, *, patience_seconds=15.0):
-    """Send bytes and return what is answered; says that no more will come after a while."""
-    with socket.create_connection(("127.0.0.1", port_of(address)), timeout=15) as sock:
+def send_raw(address, data):
+    """Send bytes and return what the node answers until it closes the connection."""
+    with socket.create_connection(("127.0.0.1", port_of(address)), timeout=HANG_SECONDS) as sock:
         with contextlib.suppress(OSError):  # closed already; what was answered can still be read
             sock.sendall(data)
-        with contextlib.suppress(OSError):
-            if not select.select([sock], [], [], patience_seconds)[0]:
-                sock.shutdown(socket.SHUT_WR)
         return read_all(sock)
 
 
@@ -153,7 +150,7 @@ def read_all(sock):
 
 def send_endlessly(address, head, piece, size):
     """Send a body of `size` bytes for as long as the node takes it; returns answer and what it took."""
-    with socket.create_connection(("127.0.0.1", port_of(address)), timeout=30) as sock:
+    with socket.create_connection(("127.0.0.1", port_of(address)), timeout=HANG_SECONDS) as sock:
         sock.sendall(head)
         taken = 0
         try:
@@ -172,7 +169,8 @@ def send_endlessly(address, head, piece, size):
 def strangers(address, count, begun=b""):
     """Keep connections open that have sent only the beginning of something."""
     sockets = [
-        socket.create_connection(("127.0.0.1", port_of(address)), timeout=30) for _ in range(count)
+        socket.create_connection(("127.0.0.1", port_of(address)), timeout=HANG_SECONDS)
+        for _ in range(count)
     ]
     try:
         for each in sockets:
@@ -204,21 +202,30 @@ def set_up(fleet):
     view = f"/api/v1/views/jobs/{quote(mark('view'))}"
     query = msgspec.json.encode({"query": f"q={quote(mark('view-query'))}"})
     assert stage.change("PUT", view, query)[0] == 200
-    wait_for(lambda: _is_quiet(fleet), 30, "all nodes to have applied the same")
+    wait_for(lambda: _is_quiet(fleet), HANG_SECONDS, "all nodes to have applied the same")
     return stage
+
+
+def _short_lived_token(node):
+    """Return a token that expires soon, or None if that time passed before the node could answer."""
+    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 2))
+    fields = {"name": "expired", "role": "admin", "expires_at": soon}
+    return (
+        made
+        if "token" in (made := node.post("/api/v1/tokens", fields, expect=(201, 422)))
+        else None
+    )
 
 
 def _credentials(node):
     """Return headers for everybody but those who have a session."""
-    made = {}
-    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 2))
+    made = {"expired": wait_for(lambda: _short_lived_token(node), HANG_SECONDS, "a token")}
     for caller, fields in {
         "admin": {"role": "admin"},
         "operator": {"role": "operator"},
         "viewer": {"role": "viewer"},
         "reader": {"role": "admin", "scopes": ["read"]},
         "team-a": {"grants": [{"role": "operator", "tags": ["team-a"]}]},
-        "expired": {"role": "admin", "expires_at": soon},
         "revoked": {"role": "admin"},
     }.items():
         made[caller] = node.post("/api/v1/tokens", {"name": caller, **fields})
@@ -227,11 +234,13 @@ def _credentials(node):
     bearer = {caller: {"Authorization": f"Bearer {it['token']}"} for caller, it in made.items()}
 
     def is_over():
-        with contextlib.closing(http.client.HTTPConnection(address_of(node), timeout=10)) as asked:
+        with contextlib.closing(
+            http.client.HTTPConnection(address_of(node), timeout=HANG_SECONDS)
+        ) as asked:
             asked.request("GET", "/api/v1/me", None, bearer["expired"])
             return asked.getresponse().status == 401
 
-    wait_for(is_over, 20, "the token to expire")
+    wait_for(is_over, HANG_SECONDS, "the token to expire")
     return {
         "nobody": {},
         "wrong": {"Authorization": "Bearer croncord_0000000000000000000000000000000000000000000"},

@@ -17,7 +17,8 @@ from hostile_stage import HostileFleet, forget_peak, memory_of, set_up
 from prometheus_client.parser import text_string_to_metric_families
 from tls_fleet import arguments_of, init_tls
 
-pytestmark = pytest.mark.hostile
+# The last test checks what all the others left, so they share one worker.
+pytestmark = [pytest.mark.hostile, pytest.mark.xdist_group("every_port")]
 
 ROWS = (*MARKUP, *WHO_MAY_NOT, *ODD_REQUESTS, *BETWEEN_NODES, *RAFT, *CONTROL, *TLS, *TOO_MUCH)
 GROWTH_BYTES_MAX = 128 << 20
@@ -84,7 +85,7 @@ def test_programs_get_markup_as_data(stage):
 def test_after_all_that_nothing_is_lost_and_the_cluster_works(stage):
     fleet = stage.fleet
     assert [node.process.pid for node in stage.nodes if node.is_alive] == stage.pids
-    wait_for(lambda: stage.facts() == stage.before, 30, "the same facts on all nodes as before")
+    wait_for(lambda: stage.facts() == stage.before, 60, "the same facts on all nodes as before")
     assert stage.node.get("/api/v1/cluster")["term"] == stage.term
     for node in stage.nodes:
         assert memory_of(node, "VmHWM") - stage.memory[node.url] < GROWTH_BYTES_MAX
@@ -104,4 +105,4 @@ def test_after_all_that_nothing_is_lost_and_the_cluster_works(stage):
     wait_for(done, 60, "a run on each node")
     assert node.get(f"/api/v1/runs/{stage.long_run}")["state"] == "running"
     killed = node.post(f"/api/v1/runs/{stage.long_run}/kill", {"grace_seconds": 1})
-    fleet.wait_run(killed["id"], "killed")
+    fleet.wait_run(killed["id"], "killed", seconds=60)

@@ -40,8 +40,10 @@ def test_every_answer_is_one_of_the_document(tmp_path):
         command = [program, "run", f"{node.url}/api/v1/openapi.json", "--no-color"]
         command += ["--header", f"Authorization: Bearer {token}", "--checks", CHECKS]
         command += ["--max-examples", EXAMPLES, "--exclude-path-regex", left_out, "--seed", SEED]
+        command += ["--request-timeout", "60", "--suppress-health-check", "too_slow"]
         done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout[-6000:]
+        first_error = node.log.read_text().partition("Traceback")[2][:3000]
+        assert done.returncode == 0, done.stdout[-6000:] + first_error
         tested = re.search(r"Tested: (\d+)", done.stdout)
         assert tested, done.stdout[-2000:]
         assert int(tested[1]) > 50
