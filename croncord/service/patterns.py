@@ -50,7 +50,8 @@ class PatternChecker:
         patterns = dict.fromkeys(it.pattern for it in spec.parameters)
         new = [it for it in patterns if it not in accepted and it not in self._valid]
         errors = await self._compile(caller, "compile", new)
-        self._valid |= dict.fromkeys(it for it, error in errors.items() if not error)
+        if not any(errors.values()):  # otherwise each retry would get further than the last
+            self._valid |= dict.fromkeys(errors)
         while len(self._valid) > _REMEMBERED_MAX:
             del self._valid[next(iter(self._valid))]
         check_consistency(spec, lambda pattern: errors.get(pattern, ""))

@@ -104,6 +104,12 @@ async def test_patterns_that_compile_slowly_are_rejected(office):
     assert error["message"] == "takes too long to compile; write a simpler pattern"
 
 
+async def test_only_patterns_of_a_fully_valid_check_are_remembered(office, processes):
+    for patterns in (("a", "("), ("a",), ("a",)):
+        await office.services.jobs.validate(VIEWER, job_with(*patterns))
+    assert len(processes) == 2
+
+
 async def test_stored_job_with_slow_patterns_can_be_run_edited_and_restored(office, processes):
     await office.job("job")
     state, jobs = office.replica.state, office.services.jobs
