@@ -157,6 +157,7 @@ def environment_errors(environment: object, field: str = "environment") -> Itera
             field,
             f"has {len(environment)} entries; at most {ENVIRONMENT_ENTRIES_MAX} are allowed",
         )
+        return
     total = 0
     for name, value in environment.items():
         size = len(f"{name}={value}".encode(errors="replace"))
