@@ -1,11 +1,12 @@
 """Access, secrets and the audit trail on three real nodes: the same through any of them."""
 
+import contextlib
 import http.client
 import shutil
 
 import aiohttp
 import pytest
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
 from oidc_provider import agree_at, client_settings, company_at_work
 
 pytestmark = pytest.mark.cluster
@@ -19,13 +20,17 @@ def trail(node):
 
 
 def on_disk(fleet):
-    files = [file for file in fleet.directory.rglob("*") if file.is_file()]
-    return [str(file) for file in files if SECRET.encode() in file.read_bytes()]
+    found = []
+    for file in fleet.directory.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):  # the nodes remove files of ended runs
+            if file.is_file() and SECRET.encode() in file.read_bytes():
+                found.append(str(file))
+    return found
 
 
-def test_a_secret_set_on_one_node_reaches_scripts_on_all_and_no_disk(own_fleet):
-    fleet = own_fleet
-    fleet["n1"].call("PUT", "/api/v1/secrets/TOKEN", {"value": SECRET})
+def test_a_secret_set_on_one_node_reaches_scripts_on_all_and_no_disk(reused_fleet):
+    fleet = reused_fleet
+    fleet["n1"].change("PUT", "/api/v1/secrets/TOKEN", {"value": SECRET})
     job = {
         "name": "everywhere",
         "script": 'echo "it is $TOKEN, ${#TOKEN} characters"\n',
@@ -39,7 +44,7 @@ def test_a_secret_set_on_one_node_reaches_scripts_on_all_and_no_disk(own_fleet):
         runs = fleet["n1"].get("/api/v1/runs?job=everywhere")["items"]
         return len(runs) == 3 and all(run["state"] == "succeeded" for run in runs) and runs
 
-    runs = wait_for(ended, 30, "a run on each node")
+    runs = wait_for(ended, what="a run on each node")
     assert {run["node"] for run in runs} == {"n1", "n2", "n3"}
     for run in runs:
         answer = fleet["n1"].call("GET", f"/api/v1/runs/{run['id']}/log")
@@ -49,30 +54,33 @@ def test_a_secret_set_on_one_node_reaches_scripts_on_all_and_no_disk(own_fleet):
     assert on_disk(fleet) == []
 
 
-def test_the_audit_trail_is_the_same_everywhere_and_a_wiped_one_is_filled(own_fleet):
-    fleet = own_fleet
+def test_the_audit_trail_is_the_same_everywhere_and_a_wiped_one_is_filled(reused_fleet):
+    fleet = reused_fleet
     for number, node in enumerate(fleet.nodes):
         node.post("/api/v1/jobs", {"name": f"job-{number}", "script": "true\n"})
-        node.call("POST", "/api/v1/tokens", {"name": f"token-{number}"})
-    told = trail(fleet["n1"])
-    assert {it["subject"] for it in told} >= {f"job:job-{n}" for n in range(3)}
-    for node in fleet.nodes:
-        assert trail(node) == told
+        node.post("/api/v1/tokens", {"name": f"token-{number}"})
+
+    def same_everywhere():
+        first, *others = map(trail, fleet.nodes)
+        return others == [first, first] and first
+
+    entries = wait_for(same_everywhere, what="the same audit trail on all nodes")
+    assert {it["subject"] for it in entries} >= {f"job:job-{n}" for n in range(3)}
     wiped = fleet.followers()[0]
     wiped.kill()
     shutil.rmtree(wiped.data_dir / "audit")
-    fleet.alive()[0].post("/api/v1/jobs/job-0/pause", {})
+    fleet.leader().post("/api/v1/jobs/job-0/pause", {})
     wiped.start()
     fleet.wait_ready()
-    whole = trail(fleet.leader())
-    assert whole[0]["action"] in {"job.pause", "node.introduce"}
-    wait_for(lambda: trail(wiped) == trail(fleet.leader()), 30, "the entries it lacked")
+    by_users = [it for it in trail(fleet.leader()) if it["by"].startswith("token:")]
+    assert by_users[0]["action"] == "job.pause"
+    wait_for(lambda: trail(wiped) == trail(fleet.leader()), what="the entries it lacked")
     assert {it["subject"] for it in trail(wiped)} >= {f"job:job-{n}" for n in range(3)}
 
 
 def ask(node, method, path, body=None, **headers):
     """Ask as a browser does; returns status and session cookie."""
-    connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=10)
+    connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=HANG_SECONDS)
     try:
         connection.request(method, path, body, headers)
         answer = connection.getresponse()
@@ -114,5 +122,6 @@ async def test_a_session_ended_on_one_node_is_worthless_on_the_others(tmp_path):
 def _wait_for_all(fleet, cookie, status):
     for node in fleet.nodes:
         wait_for(
-            lambda node=node: ask(node, "GET", "/jobs", Cookie=cookie)[0] == status, 10, status
+            lambda node=node: ask(node, "GET", "/jobs", Cookie=cookie)[0] == status,
+            what=f"status {status}",
         )

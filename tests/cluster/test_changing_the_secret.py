@@ -1,10 +1,10 @@
 """Three real nodes whose cluster secret is changed while they work: docs/security.md, step by step."""
 
 import time
-from datetime import datetime, timedelta
 
 import pytest
 from fleet import TOKEN, Fleet, wait_for
+from script_probes import EverySecond
 from tls_fleet import croncord
 from wire_ends import End, turn_until
 
@@ -62,7 +62,7 @@ def run_everywhere(fleet):
         ]
         return len(runs) == 3 and runs
 
-    for run in wait_for(ended, 60, "a run on each node"):
+    for run in wait_for(ended, what="a run on each node"):
         assert run["state"] == "succeeded", run
         for each in fleet.nodes:
             answer = each.call("GET", f"/api/v1/runs/{run['id']}/log")
@@ -90,24 +90,12 @@ def is_let_in(secret, node):
 def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_path):
     with ChangingFleet(tmp_path) as fleet:
         node = fleet.nodes[0]
-        witness = tmp_path / "witness"
-        witness.touch()
-        node.call("PUT", "/api/v1/secrets/VALUE", {"value": VALUE})
+        node.change("PUT", "/api/v1/secrets/VALUE", {"value": VALUE})
         everywhere = {"script": 'echo "${#VALUE} characters"\n', "secrets": ["VALUE"]}
         node.post(
             "/api/v1/jobs", {"name": "everywhere", "target": {"every_node": True}, **everywhere}
         )
-        node.post(
-            "/api/v1/jobs",
-            {
-                "name": "tick",
-                "schedule": "* * * * * *",
-                "overlap": "allow",
-                "script": f'test "$VALUE" && echo "$CRONCORD_NOMINAL_TIME" >> {witness}\n',
-                "secrets": ["VALUE"],
-            },
-        )
-        wait_for(witness.read_text, 20, "the first line")
+        ticks = EverySecond(fleet, condition='test "$VALUE"', secrets=["VALUE"])
         run_everywhere(fleet)
 
         fleet.roll(fleet.old, fleet.new)
@@ -118,13 +106,8 @@ def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_
         fleet.roll(fleet.new)
 
         # A quick machine has changed it in less than the time that is looked at.
-        wait_for(lambda: len(witness.read_text().split()) > 12, 30, "enough ticks")
-        node.post("/api/v1/jobs/tick/pause")
-        time.sleep(2)
-        told = sorted(datetime.fromisoformat(line) for line in witness.read_text().split())
-        seconds = (told[-1] - told[0]).total_seconds()
-        assert told == [told[0] + timedelta(seconds=n) for n in range(int(seconds) + 1)]
-        assert seconds > 10
+        ticks.wait_runs(13)
+        ticks.assert_ran_once_each_second()
         assert node.get("/api/v1/secrets")["items"][0]["is_readable"]
 
         for number, each in enumerate(fleet.nodes):
@@ -135,8 +118,9 @@ def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_
         assert stale.stop() == 0
         fleet.use(stale, fleet.old)
         stale.start()
-        wait_for(lambda: "another cluster secret" in stale.log.read_text(), 30, "it told")
-        assert stale.call("GET", "/readyz").status == 503
+        wait_for(lambda: "another cluster secret" in stale.log.read_text(), what="it told")
+        answer = wait_for(lambda: stale.call("GET", "/readyz"), what="its web port")
+        assert answer.status == 503
         stale.kill()
         fleet.use(stale, fleet.new)
         stale.start()

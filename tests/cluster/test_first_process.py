@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -36,9 +36,13 @@ def test_what_scripts_leave_behind_is_gone_when_it_ends(tmp_path):
         node.post("/api/v1/jobs", {"name": "leaves", "script": leave})
         for _ in range(2):
             fleet.wait_run(node.post("/api/v1/jobs/leaves/run")["id"], "succeeded")
-        wait_for(lambda: len(orphans(first)) == 2, 30, "the orphans")
-        for orphan in orphans(first):
+
+        def both():
+            found = orphans(first)
+            return len(found) == 2 and found
+
+        for orphan in wait_for(both, what="the orphans"):
             os.kill(orphan, signal.SIGKILL)
-        wait_for(lambda: len(children(first)) == 1, 30, "them to be gone")
+        wait_for(lambda: len(children(first)) == 1, what="them to be gone")
         os.kill(first, signal.SIGTERM)
-        assert node.process.wait(20) == 0
+        assert node.process.wait(HANG_SECONDS) == 0

@@ -40,17 +40,24 @@ def test_a_node_tells_all_that_rules_and_dashboard_ask_for(tmp_path):
     with TlsFleet(tmp_path) as fleet:
         node = fleet["n1"]
         job = {"name": "backup", "schedule": "@every 1s", "script": "echo done"}
-        assert node.call("POST", "/api/v1/jobs", job).status == 201
+        node.post("/api/v1/jobs", job, expect=(201,))
         success = "croncord_job_last_success_timestamp_seconds", frozenset({("job_name", "backup")})
         for each in fleet.nodes:
-            wait_for(lambda each=each: success in page(each), 60, "a success on each node")
+            wait_for(lambda each=each: success in page(each), what="a success on each node")
         # A node writes its first snapshot after 10,000 commands.
         asked_for = wanted() - {"croncord_snapshot_timestamp_seconds"}
         # A node shows the others' vitals when it has heard of them.
-        wait_for(lambda: asked_for <= {name for name, _ in page(node)}, 60, "every figure")
-        told = page(node)
-        assert sum(v for (name, _), v in told.items() if name == "croncord_node_up") == 3
-        assert told["croncord_voters_spare", frozenset()] == 1
-        assert told["croncord_journal_sync_duration_seconds_count", frozenset()] > 0
-        assert told["croncord_run_start_lateness_seconds_count", frozenset()] > 0
-        assert told["croncord_runs_ended_total", frozenset({("state", "succeeded")})] > 0
+        wait_for(lambda: asked_for <= {name for name, _ in page(node)}, what="every figure")
+        wait_for(lambda: nodes_up(page(node)) == (3, 1), what="three nodes up, one to spare")
+        for counted in (
+            ("croncord_journal_sync_duration_seconds_count", frozenset()),
+            ("croncord_run_start_lateness_seconds_count", frozenset()),
+            ("croncord_runs_ended_total", frozenset({("state", "succeeded")})),
+        ):
+            wait_for(lambda key=counted: page(node).get(key, 0) > 0, what=f"{counted} above 0")
+
+
+def nodes_up(samples):
+    """Return how many nodes are up, and how many voters may fail."""
+    up = sum(value for (name, _), value in samples.items() if name == "croncord_node_up")
+    return up, samples["croncord_voters_spare", frozenset()]

@@ -7,7 +7,8 @@ import shutil
 
 import lmdb
 import pytest
-from fleet import wait_for
+from fleet import Fleet, FleetNode, wait_for
+from tuned_nodes import tuned
 
 from croncord.logs.days import BLOCKS
 from croncord.logs.keys import BLOCK_KEY_BYTES
@@ -16,15 +17,23 @@ from croncord.ports import LogKey
 
 pytestmark = pytest.mark.cluster
 
-LOUD = "for i in $(seq 60000); do echo line $i $RANDOM$RANDOM; done\n"
+LOUD = "RANDOM=1; for i in $(seq 60000); do echo line $i $RANDOM$RANDOM; done\n"
+NO_SCRUB = tuned({"daemon.output_jobs.Scrub": {"first_pause_seconds": 3600.0}})
 TINY = "echo small\n"
+
+
+@pytest.fixture
+def own_fleet(tmp_path):
+    """Nodes that scrub only after a restart. Otherwise chance would decide what notices the damage."""
+    with Fleet(tmp_path).running(NO_SCRUB) as fleet:
+        yield fleet.running(FleetNode.PROGRAM)
 
 
 def finished(fleet, name, script):
     fleet["n1"].post("/api/v1/jobs", {"name": name, "script": script, "schedule": "@manual"})
     run = fleet["n1"].post(f"/api/v1/jobs/{name}/run", {})
     run = fleet.wait_run(run["id"])
-    wait_for(lambda: len(copies(fleet["n1"], run["id"])) == 3, 20, "three copies")
+    wait_for(lambda: len(copies(fleet["n1"], run["id"])) == 3, what="three copies")
     return run
 
 
@@ -98,10 +107,11 @@ def read_from_disk(node, run_id):
     return asyncio.run(read())
 
 
-def assert_whole_on_disk(fleet, node, run):
+def assert_whole_on_disk(fleet, node, *runs):
     assert node.stop() == 0
-    data = read_from_disk(node, run["id"])
-    assert hashlib.sha256(data).hexdigest() == run["log"]["sha256"]
+    for run in runs:
+        data = read_from_disk(node, run["id"])
+        assert hashlib.sha256(data).hexdigest() == run["log"]["sha256"]
     node.start()
     fleet.wait_ready()
 
@@ -128,8 +138,8 @@ def test_a_copy_harmed_on_disk_is_noticed_and_repaired(own_fleet, harm, is_runni
     fleet.wait_ready()
     other = next(each for each in fleet.nodes if each is not node)
     said = f"{run['id']}', attempt=1) is damaged"
-    wait_for(lambda: said in node.log.read_text()[said_before:], 90, "it to be noticed")
-    wait_for(lambda: len(copies(other, run["id"])) == 3, 90, "the copy to be repaired")
+    wait_for(lambda: said in node.log.read_text()[said_before:], what="it to be noticed")
+    wait_for(lambda: len(copies(other, run["id"])) == 3, what="the copy to be repaired")
     assert_whole_on_disk(fleet, node, run)
 
 
@@ -143,9 +153,8 @@ def test_a_node_whose_disk_was_wiped_gets_its_copies_back(own_fleet):
     node.start()
     fleet.wait_ready()
     for run in runs:
-        wait_for(lambda run=run: len(copies(node, run["id"])) == 3, 30, "three copies again")
-    for run in runs:
-        assert_whole_on_disk(fleet, node, run)
+        wait_for(lambda run=run: len(copies(node, run["id"])) == 3, what="three copies again")
+    assert_whole_on_disk(fleet, node, *runs)
 
 
 def events(node, run_id):
@@ -164,10 +173,11 @@ def test_with_no_sound_copy_left_the_gap_is_said_and_the_rest_is_shown(own_fleet
     for node in fleet.nodes:
         node.stop()
         flip(day_file(node), blocks=2, after=2)
-    for node in fleet.nodes:
-        node.start()
+    fleet.start_nodes()
     fleet.wait_ready()
-    wait_for(lambda: copies(fleet["n1"], run["id"]) == [], 40, "the damage to be noticed")
+    for node in fleet.nodes:  # a node that is slow to answer would be missing among the copies too
+        wait_for(lambda node=node: "is damaged" in node.log.read_text(), what="it to be noticed")
+    wait_for(lambda: copies(fleet["n1"], run["id"]) == [], what="no copy to be listed")
     for node in fleet.nodes:
         told = events(node, run["id"])
         text = "".join(data.get("text", "") for kind, data in told if kind == "output")

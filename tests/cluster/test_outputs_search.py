@@ -17,7 +17,7 @@ def finished(fleet, name, script, count=1):
         runs.append(fleet.wait_run(run["id"]))
     for run in runs:
         path = f"/api/v1/runs/{run['id']}"
-        wait_for(lambda path=path: len(fleet["n1"].get(path)["log"]["copies"]) == 3, 20, "copies")
+        wait_for(lambda path=path: len(fleet["n1"].get(path)["log"]["copies"]) == 3, what="copies")
     return runs
 
 
@@ -51,19 +51,19 @@ def test_lines_are_found_through_any_node_page_by_page_and_with_a_node_gone(own_
     assert summary["runs_searched"] == 3
     assert fleet["n1"].call("GET", "/api/v1/logs/search?q=%28&regex=true").status == 422
     assert fleet["n1"].call("GET", "/api/v1/logs/search").status == 422
-    gone = next(node for node in fleet.nodes if node is not fleet.leader())
+    gone = fleet.followers()[0]
     gone.kill()
     asked = next(node for node in fleet.alive())
     wait_for(
-        lambda: search(asked, "q=needle+2")["nodes_not_answering"] == [gone.name], 20, "it named"
+        lambda: search(asked, "q=needle+2")["nodes_not_answering"] == [gone.name], what="it named"
     )
     assert [hit["run"] for hit in search(asked, "q=needle+2")["items"]] == newest_first
 
 
 def test_a_node_whose_ledger_was_lost_has_all_rows_again(own_fleet):
     fleet = own_fleet
-    runs = finished(fleet, "many", "echo $RANDOM\n", count=8)
-    node = next(each for each in fleet.nodes if each is not fleet.leader())
+    runs = finished(fleet, "many", "echo $CRONCORD_RUN_ID\n", count=8)
+    node = fleet.followers()[0]
     node.stop()
     shutil.rmtree(node.data_dir / "ledger")
     node.start()
@@ -74,7 +74,7 @@ def test_a_node_whose_ledger_was_lost_has_all_rows_again(own_fleet):
         items = node.get("/api/v1/runs?job=many&stale=allow")["items"]
         return [run["id"] for run in items] == expected
 
-    wait_for(rows, 20, "all rows to be here again")
+    wait_for(rows, what="all rows to be here again")
     for run in runs:
         shown = node.get(f"/api/v1/runs/{run['id']}")
         assert shown["log"]["sha256"] == run["log"]["sha256"]

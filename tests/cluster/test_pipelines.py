@@ -4,25 +4,29 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import pytest
-from fleet import wait_for
+from fleet import HANG_SECONDS, wait_for
+from script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
-SCRIPT = 'touch "$FLAG"; sleep 8; echo "::output version=$VERSION"; exit 3'
+SCRIPT = 'touch "$FLAG"; {gate.wait}; echo "::output version=$VERSION"; exit 3'
 
 
 def test_who_waits_gets_the_end_though_the_leader_dies(own_fleet, tmp_path):
-    leader, (asked, other) = own_fleet.leader(), own_fleet.followers()
-    flag = tmp_path / "started"
+    leader, asked, other = own_fleet.leader_first()
+    flag, gate = tmp_path / "started", Gate(tmp_path / "gate")
     environment = {"VERSION": "0", "FLAG": str(flag)}
-    job = {"name": "deploy", "script": SCRIPT, "environment": environment}
+    job = {"name": "deploy", "script": SCRIPT.format(gate=gate), "environment": environment}
     leader.post("/api/v1/jobs", job | {"target": {"nodes": [other.name]}})
     made = leader.post("/api/v1/jobs/deploy/addresses", {"name": "ci"})
     path, body = urlsplit(made["url"]).path, {"environment": {"VERSION": "7"}}
     with ThreadPoolExecutor() as pool:
-        call = pool.submit(asked.call, "POST", f"{path}?wait=60", body, timeout_seconds=70)
-        wait_for(flag.exists, 30, "the script to run")
+        call = pool.submit(asked.call, "POST", f"{path}?wait={HANG_SECONDS}", body)
+        wait_for(flag.exists, what="the script to run")
         leader.kill()
+        own_fleet.leader()
+        assert not call.done()
+        gate.open()
         answer = call.result()
     told = answer.json()
     assert (answer.status, told["state"], told["exit_code"]) == (200, "failed", 3)

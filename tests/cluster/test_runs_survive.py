@@ -57,7 +57,7 @@ def start_runs(fleet: Fleet, place: Path) -> dict[str, int]:
     for index in range(RUNS):
         code = index % 3
         codes[node.post(f"/api/v1/jobs/long-{code}/run")["id"]] = code
-    wait_for(lambda: len(lines(place / "started")) == RUNS, 30, "all scripts to run")
+    wait_for(lambda: len(lines(place / "started")) == RUNS, what="all scripts to run")
     return codes
 
 
@@ -85,10 +85,12 @@ def test_fifty_runs_outlive_kill_9_a_rolling_restart_and_an_upgrade(own_fleet, t
             fleet.wait_ready()
     finally:
         (place / "flag").touch()
-    ended = {run_id: fleet.wait_run(run_id, seconds=40) for run_id in codes}
+    ended = {run_id: fleet.wait_run(run_id) for run_id in codes}
 
-    versions = {node["version"] for node in fleet["n1"].get("/api/v1/nodes")["items"]}
-    assert versions == {NEW_VERSION}
+    def versions():
+        return {node["version"] for node in fleet["n1"].get("/api/v1/nodes")["items"]}
+
+    wait_for(lambda: versions() == {NEW_VERSION}, what="all nodes to report the new version")
     assert {run_id: run["exit_code"] for run_id, run in ended.items()} == codes
     told = Counter(run["state"] for run in ended.values())
     assert told == {"succeeded": 17, "failed": 33}
@@ -101,17 +103,4 @@ def test_fifty_runs_outlive_kill_9_a_rolling_restart_and_an_upgrade(own_fleet, t
         expected = [*(f"line {n}" for n in range(1, count + 1)), f"end {count}"]
         log = fleet["n2"].call("GET", f"/api/v1/runs/{run_id}/log").body.decode()
         assert log.splitlines() == expected, run_id
-    wait_for(lambda: not any(map(shims_of, fleet.nodes)), 10, "all shims to be gone")
-
-
-def shims_of(node: FleetNode) -> list[int]:
-    """Processes that live in the run directories of a node."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        try:
-            directory = str((entry / "cwd").readlink()) if entry.name.isdigit() else ""
-        except OSError:
-            continue
-        if directory.startswith(str(node.data_dir / "runs")):
-            found.append(int(entry.name))
-    return found
+    wait_for(lambda: not fleet.shims(), what="all shims to be gone")

@@ -26,14 +26,13 @@ def test_progress_is_seen_through_every_node_while_it_runs_and_outputs_reach_dep
     for other in fleet.nodes:
         wait_for(
             lambda other=other: other.get(f"/api/v1/runs/{run}")["messages"]["progress"] == 40,
-            10,
-            f"progress at {other.name}",
+            what=f"progress at {other.name}",
         )
         listed = other.get("/api/v1/runs?job=first")["items"][0]
         assert listed["messages"]["progress"] == 40
     flag.touch()
     wait_for(
-        lambda: node.get("/api/v1/runs?job=then&state=succeeded")["items"], 10, "the dependent"
+        lambda: node.get("/api/v1/runs?job=then&state=succeeded")["items"], what="the dependent"
     )
     told = node.get(f"/api/v1/runs/{run}")["messages"]
     assert (told["progress"], told["metrics"], told["outputs"]) == (

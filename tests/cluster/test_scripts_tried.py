@@ -2,6 +2,7 @@
 
 import pytest
 from fleet import wait_for
+from script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
@@ -9,16 +10,18 @@ pytestmark = pytest.mark.cluster
 def test_a_trial_runs_once_though_the_leader_dies_and_all_nodes_know_how_it_ended(
     own_fleet, tmp_path
 ):
-    leader, (asked, other) = own_fleet.leader(), own_fleet.followers()
-    began = tmp_path / "began"
+    leader, asked, other = own_fleet.leader_first()
+    began, gate = tmp_path / "began", Gate(tmp_path / "gate")
     tried = {
-        "script": f'echo "$CRONCORD_TRIGGER" >> {began}; sleep 6; exit 3',
+        "script": f'echo "$CRONCORD_TRIGGER" >> {began}; {gate.wait}; exit 3',
         "target": {"nodes": [other.name]},
         "retries": {"count": 2, "delay_seconds": 0},
     }
     run = asked.post("/api/v1/jobs:try", tried)["id"]
-    wait_for(began.exists, 30, "the script to run")
+    wait_for(began.exists, what="the script to run")
     leader.kill()
+    own_fleet.leader()
+    gate.open()
     assert own_fleet.wait_run(run, "failed", node=asked)["exit_code"] == 3
     leader.start()
     own_fleet.wait_ready()

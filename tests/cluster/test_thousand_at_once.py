@@ -11,13 +11,14 @@ from functools import partial
 
 import psutil
 import pytest
-from fleet import Fleet, FleetNode, wait_for
+from fleet import HANG_SECONDS, Fleet, FleetNode, wait_for
 
 pytestmark = pytest.mark.cluster
 
 COUNT = 1000
 NAMES = [f"job-{number:04}" for number in range(COUNT)]
 SCRIPT = "echo $CRONCORD_JOB $CRONCORD_NOMINAL_TIME >> {witness}\necho made by $CRONCORD_JOB\n"
+BURST_SECONDS = 3 * HANG_SECONDS
 OPEN = {"pending", "running", "retrying"}
 
 
@@ -33,7 +34,8 @@ def kill_daemon(node: FleetNode) -> None:
 def kill_keepers(node: FleetNode) -> None:
     """Those that start scripts and those that watch over them, whose parent is the daemon."""
     for keeper in psutil.Process(node.process.pid).children():
-        keeper.kill()
+        with suppress(psutil.NoSuchProcess):
+            keeper.kill()
 
 
 def kill_machine(node: FleetNode) -> None:
@@ -52,11 +54,12 @@ def kill_machine(node: FleetNode) -> None:
         there = heirs
 
 
-def change_all(fleet: Fleet, change) -> None:
-    """Do something to each job, and note how long that takes."""
+def change_all(fleet: Fleet, change) -> list:
+    """Do something to each job, and note how long that takes: the next instant is planned by it."""
     begun = time.monotonic()
-    in_lots(change, NAMES)
+    results = in_lots(change, NAMES)
     fleet.seconds_for_all = time.monotonic() - begun
+    return results
 
 
 @pytest.fixture(scope="module")
@@ -78,10 +81,18 @@ def make_all_due_at_once(fleet: Fleet) -> str:
         at = datetime.fromtimestamp(int(time.time() + 4 + 2 * fleet.seconds_for_all), UTC)
         instant = f"{at:%Y-%m-%dT%H:%M:%S.000Z}"
         change = {"schedule": f"@at {instant}"}
-        change_all(fleet, lambda name, to=change: leader.call("PATCH", f"/api/v1/jobs/{name}", to))
-        if datetime.now(UTC) < at:
+        statuses = change_all(
+            fleet, lambda name, to=change: leader.call("PATCH", f"/api/v1/jobs/{name}", to).status
+        )
+        if set(statuses) == {200} and datetime.now(UTC) < at:
             return instant
+        # Runs of the jobs that were changed in time would overlap with those of the next instant.
+        wait_for(lambda at=at: is_idle_after(leader, at), BURST_SECONDS, "the early runs to end")
     raise AssertionError("the jobs were changed too slowly each time")
+
+
+def is_idle_after(node: FleetNode, at: datetime) -> bool:
+    return datetime.now(UTC) > at and node.get("/api/v1/cluster")["open_runs"] == 0
 
 
 def started(fleet: Fleet, instant: str) -> list[str]:
@@ -106,14 +117,16 @@ def kill_in_a_burst(fleet: Fleet, whom: str, kill) -> str:
         instant = make_all_due_at_once(fleet)
         victim = fleet.leader() if whom == "leader" else fleet.followers()[0]
         with ahead_of_all_others():
-            is_in_time = len(wait_for(partial(started, fleet, instant), 60, "a start")) < COUNT
+            is_in_time = (
+                len(wait_for(partial(started, fleet, instant), BURST_SECONDS, "a start")) < COUNT
+            )
             if is_in_time:
                 kill(victim)
         if is_in_time:
             if not victim.is_alive:
                 victim.start()
             return instant
-        wait_for(partial(ended, victim, instant), 90, "the end of all")
+        wait_for(partial(ended, victim, instant), BURST_SECONDS, "the end of all")
     raise AssertionError("it was over each time before something could die")
 
 
@@ -145,7 +158,7 @@ def test_each_of_a_thousand_has_one_true_row(fleet, whom, kill):
     instant = kill_in_a_burst(fleet, whom, kill)
     fleet.wait_ready()
     reader = fleet.followers()[0]
-    rows = wait_for(lambda: ended(reader, instant), 90, "the end of all")
+    rows = wait_for(lambda: ended(reader, instant), BURST_SECONDS, "the end of all")
     assert sorted(row["job"] for row in rows) == NAMES
     starts = Counter(started(fleet, instant))
     assert max(starts.values()) == 1

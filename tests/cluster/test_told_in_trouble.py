@@ -1,12 +1,14 @@
 """What real nodes say of the cluster while something is wrong with it: the truth, in the first line."""
 
+import re
 import signal
 import subprocess
 import sys
 
 import pytest
-from fleet import TOKEN, Fleet, free_ports, wait_for
+from fleet import HANG_SECONDS, TOKEN, Fleet, free_ports, wait_for
 from raft_links import Links
+from tuned_nodes import STEADY, tuned
 
 pytestmark = pytest.mark.cluster
 
@@ -14,7 +16,9 @@ pytestmark = pytest.mark.cluster
 def croncord(node, *words):
     """Ask one node; returns the exit status and what was printed."""
     command = [sys.executable, "-m", "croncord", "--url", node.url, "--token", TOKEN, *words]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=HANG_SECONDS, check=False
+    )
     return done.returncode, done.stdout
 
 
@@ -22,15 +26,16 @@ def first_line(node):
     return croncord(node, "cluster", "status")[1].splitlines()[0]
 
 
-def wait_told(node, *words):
-    """Wait until the first line says all of it, and return the whole answer."""
+def wait_told(node, *words, anywhere=""):
+    """Wait until the first line matches all these patterns, and return the whole answer."""
 
     def told():
         status, out = croncord(node, "cluster", "status")
-        return (status, out) if all(it in out.partition("\n")[0] for it in words) else None
+        first = out.partition("\n")[0]
+        return all(re.search(it, first) for it in words) and anywhere in out and (status, out)
 
     try:
-        return wait_for(told, 40, words)
+        return wait_for(told, what=str(words))
     except AssertionError:
         raise AssertionError(f"{words} are not in {first_line(node)!r}") from None
 
@@ -43,14 +48,13 @@ def doors(node):
     return ready.status, ready.json()["cluster"], healthy.split()[1]
 
 
-def test_two_dead_machines_of_three_are_not_called_up_nor_after_a_restart(own_fleet):
-    survivor, *others = own_fleet.nodes
+def test_two_dead_machines_of_three_are_not_called_up_nor_after_a_restart(reused_fleet):
+    survivor, *others = reused_fleet.nodes
     for node in others:
         node.kill()
-    silent = "does not answer", "cannot be reached: Connection refused"
-    status, out = wait_told(survivor, "No leader: ", "1 of 3 nodes up")
+    silent = "does not answer|cannot be reached: Connection refused"
+    status, out = wait_told(survivor, "No leader: ", "1 of 3 nodes up", silent)
     assert status == 3
-    assert any(it in out.partition("\n")[0] for it in silent)
     assert doors(survivor) == (503, "bad", "0")
     status, out = croncord(survivor, "doctor")
     assert status == 1
@@ -58,7 +62,7 @@ def test_two_dead_machines_of_three_are_not_called_up_nor_after_a_restart(own_fl
 
     assert survivor.stop() == 0
     survivor.start()
-    wait_for(lambda: _answers(survivor), 40, "the survivor")
+    wait_for(lambda: _answers(survivor), what="the survivor")
     wait_told(survivor, "No leader: ", "1 of 3 nodes up")
     page = survivor.call("GET", "/").body.decode()
     assert "1 of 3" in page
@@ -71,10 +75,10 @@ def _answers(node):
         return False
 
 
-def test_a_stopped_follower_is_told_at_once_by_every_door(own_fleet):
-    stopped, asked = own_fleet.followers()
-    assert first_line(asked).startswith("All is well: ")
-    assert doors(asked) == (200, "ok", "1")
+def test_a_stopped_follower_is_told_at_once_by_every_door(reused_fleet):
+    stopped, asked = reused_fleet.followers()
+    wait_told(asked, "^All is well: ")
+    wait_for(lambda: doors(asked) == (200, "ok", "1"), what="readiness and metrics to agree")
     assert stopped.stop() == 0
     status, out = croncord(asked, "cluster", "status")  # who upgrades by hand asks right now
     assert (status, out.partition(":")[0]) == (0, f"{stopped.name} is down")
@@ -84,9 +88,8 @@ def test_a_stopped_follower_is_told_at_once_by_every_door(own_fleet):
     wait_told(asked, "All is well: ")
 
 
-def test_a_frozen_leader_is_told_until_it_is_back(own_fleet):
-    leader = own_fleet.leader()
-    asked = next(node for node in own_fleet.nodes if node is not leader)
+def test_a_frozen_leader_is_told_until_it_is_back(reused_fleet):
+    leader, asked, _ = reused_fleet.leader_first()
     leader.signal(signal.SIGSTOP)
     wait_told(asked, f"{leader.name} is down: ", "2 of 3 nodes up")
     leader.signal(signal.SIGCONT)
@@ -94,14 +97,13 @@ def test_a_frozen_leader_is_told_until_it_is_back(own_fleet):
 
 
 def test_a_node_whose_link_to_the_leader_is_cut_says_that_only_it_is(tmp_path):
-    fleet = Fleet(tmp_path)
+    fleet = Fleet(tmp_path).running(tuned(STEADY))
     with Links(fleet, free_ports) as links, fleet:
-        leader = fleet.leader()
-        alone, other = fleet.followers()
+        leader, alone, other = fleet.leader_first()
         links.cut(alone.name, leader.name)
-        status, out = wait_told(alone, f"Only {alone.name} is cut off: ", f"{leader.name} leads")
+        words = f"{leader.name} leads", rf"{leader.name} \(127\.0\.0\.1:"
+        status, out = wait_told(alone, f"Only {alone.name} is cut off: ", *words)
         assert status == 3
-        assert f"{leader.name} (127.0.0.1:" in out.partition("\n")[0]
         status, out = croncord(alone, "doctor")
         assert status == 1
         assert "Do not recover" in out
@@ -120,12 +122,9 @@ def test_a_node_with_a_wrong_secret_says_that_the_others_refuse_it(own_fleet):
     at = wrong._arguments.index("--secret-file") + 1
     wrong._arguments = [*wrong._arguments[:at], str(secret), *wrong._arguments[at + 1 :]]
     wrong.start()
-    wait_for(lambda: _answers(wrong), 40, "the node to serve")
-    _, out = wait_told(
-        wrong, f"Only {wrong.name} is cut off: ", "not signed with the cluster secret"
-    )
+    wait_for(lambda: _answers(wrong), what="the node to serve")
+    wait_told(wrong, f"Only {wrong.name} is cut off: ", "not signed with the cluster secret")
     assert "recover" not in croncord(wrong, "doctor")[1].replace("Do not recover", "")
     asked = next(node for node in own_fleet.nodes if node is not wrong)
-    status, out = wait_told(asked, f"{wrong.name} is down: ")
+    status, _ = wait_told(asked, f"{wrong.name} is down: ", anywhere="has another cluster secret")
     assert status == 0
-    assert "has another cluster secret" in out

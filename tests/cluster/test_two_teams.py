@@ -3,10 +3,11 @@
 import re
 import urllib.parse
 import urllib.request
+from datetime import UTC, datetime
 from http.cookiejar import CookieJar
 
 import pytest
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
 from notice_servers import http_sink
 
 from croncord.__main__ import main
@@ -18,7 +19,7 @@ TEAMS = ("alpha", "bravo")
 JOBS = """
 [[jobs]]
 name = "{team}-load"
-schedule = "@hourly"
+schedule = "{minute} * * * *"
 tags = ["{team}"]
 secrets = ["{key}", "SHARED"]
 script = "echo {team}-rows for ${{#{key}}} and ${{#SHARED}}"
@@ -58,6 +59,7 @@ class Team:
         self.key = f"{name.upper()}_KEY"
         self.channel = f"chat-{TEAMS.index(name)}"
         self.file = directory / f"{name}.toml"
+        self.minute = (datetime.now(UTC).minute + 30) % 60  # so no run is due during the test
         self.told = []
         self.token = ""
         self.csrf = ""
@@ -98,7 +100,7 @@ class Team:
         data = None
         if form:
             data = urllib.parse.urlencode({"csrf_token": self.csrf, **form}).encode()
-        with self.browser.open(self.node.url + path, data, timeout=20) as answer:
+        with self.browser.open(self.node.url + path, data, timeout=HANG_SECONDS) as answer:
             page = answer.read().decode()
         self.told.append(page)
         found = re.search(r'name="csrf_token" value="([^"]+)"', page)
@@ -108,7 +110,7 @@ class Team:
     def apply(self, *parts):
         """Have the cluster's jobs be those of the team's file."""
         names = {"team": self.name, "key": self.key, "channel": self.channel}
-        self.file.write_text("".join(parts).format(**names))
+        self.file.write_text("".join(parts).format(minute=self.minute, **names))
         return self.croncord("job", "apply", "-f", str(self.file), "--prune", "--yes")
 
 
@@ -121,7 +123,7 @@ def morning(team):
     length = len(f"{team.name}-s3cret")
     assert team.croncord("run", "log", run["id"]) == f"{team.name}-rows for {length} and 10\n"
     done = f"runs?job={team.name}-report&state=succeeded"
-    wait_for(lambda: team.read(done)["items"], 60, "the job after it")
+    wait_for(lambda: team.read(done)["items"], what="the job after it")
 
 
 def noon(team, sink):
@@ -131,7 +133,7 @@ def noon(team, sink):
     def notices():
         return [body for _, path, _, body in sink.requests if path.endswith(f"/{team.name}")]
 
-    wait_for(notices, 60, "the notice")
+    wait_for(notices, what="the notice")
     team.told += [body.decode() for body in notices()]
     team.open("/login", name=f"{team.name}-ann", password=PASSWORD)
     job = f"/jobs/{team.name}-breaks"

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from fleet import Fleet, FleetNode, free_ports, wait_for
+from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from growing_fleet import GrowingFleet
 from http_relay import HttpRelay
 
@@ -29,28 +29,32 @@ def knows_places(fleet, node):
     return known == {it.name: (it.url, "up") for it in fleet.nodes}
 
 
-@pytest.mark.parametrize("moving", [1, 2, 3])
-def test_nodes_whose_addresses_changed_are_reached_again(tmp_path, moving):
-    """All at once only where the others name one by something that outlives its address."""
-    with GrowingFleet(tmp_path) as fleet, HttpRelay(fleet.nodes[0]) as name_of_first:
+@pytest.fixture(scope="module")
+def grown(tmp_path_factory):
+    """Three nodes, of which the second and third know the first by a URL that follows its moves."""
+    with GrowingFleet(tmp_path_factory.mktemp("grown")) as fleet, HttpRelay(fleet["n1"]) as relay:
         for name in ("n2", "n3"):
-            fleet.grow(name, "--join", name_of_first.url)
-        movers = fleet.nodes[-moving:]
-        for node in movers:
-            assert node.stop() == 0
-        for node in movers:
-            move(node)
-        for node in movers:
-            node.start()
-        for node in fleet.nodes:
-            wait_for(lambda node=node: knows_places(fleet, node), 60, f"{node.name} to know all")
+            fleet.grow(name, "--join", relay.url)
+        yield fleet
 
 
-def is_ready(node):
-    try:
-        return node.call("GET", "/readyz").status == 200
-    except OSError:
-        return False
+@pytest.mark.parametrize("moving", [1, 2, 3])
+def test_nodes_whose_addresses_changed_are_reached_again(grown, moving):
+    """All at once only where the others name one by something that outlives its address."""
+    movers = grown.nodes[-moving:]
+    for node in movers:
+        assert node.stop() == 0
+    for node in movers:
+        move(node)
+    for node in movers:
+        node.start()
+    for node in grown.nodes:
+        wait_for(lambda node=node: knows_places(grown, node), what=f"{node.name} to know all")
+
+
+def known_names(node):
+    answer = node.call("GET", "/api/v1/nodes")
+    return answer.status == 200 and [it["name"] for it in answer.json()["items"]]
 
 
 class Container(FleetNode):
@@ -69,14 +73,15 @@ class Container(FleetNode):
     subprocess.run([*HOST, "true"], capture_output=True, check=False).returncode != 0,
     reason="host names of their own are not to be had here",
 )
-def test_a_node_keeps_its_name_when_its_host_gets_another(tmp_path):
+def test_a_node_keeps_its_name_when_its_host_gets_another(tmp_path, request):
     fleet = Fleet(tmp_path, 1)
+    request.addfinalizer(fleet.close)
     node = Container(fleet, "volume", *free_ports(2), [])
     fleet.nodes = [node]
     for host in ("4f1c9b2a77de", "9e03aa51c0f4", "0b7d55e1f2a3"):
         node.start(host)
-        wait_for(lambda: is_ready(node), 60, f"the node on {host}")
-        assert [it["name"] for it in node.get("/api/v1/nodes")["items"]] == ["4f1c9b2a77de"]
+        wait_for(node.is_ready, what=f"the node on {host}")
+        assert wait_for(lambda: known_names(node), what="its list of nodes") == ["4f1c9b2a77de"]
         assert node.stop() == 0
         if host == "9e03aa51c0f4":
             (node.data_dir / "node.json").unlink()  # as an earlier release leaves it
@@ -87,7 +92,7 @@ def test_a_node_keeps_its_name_when_its_host_gets_another(tmp_path):
         ],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=HANG_SECONDS,
         check=False,
     )
     assert refused.returncode == 78

@@ -6,6 +6,7 @@ other work can only make larger for both sides, and each pair is tried again bef
 
 import gc
 import os
+import random
 import resource
 import subprocess
 import time
@@ -15,9 +16,9 @@ from itertools import islice
 
 import pytest
 from decisions import NODES, NOON, Leader, state_of
-from fleet import Fleet
+from fleet import Fleet, wait_for
 from rows import rows
-from stage import cpu_percent, footprint
+from stage import footprint
 
 from croncord.domain.model import JobSpec, Node, Target
 from croncord.logs.ledger import RunLedger
@@ -71,9 +72,11 @@ def assert_at_most(limit, ratio):
 
 
 def test_a_command_costs_the_same_when_the_oldest_are_forgotten():
+    ids = random.Random(1)
+
     def fill(requests):
         for _ in range(REQUESTS_KEPT):
-            requests.note(request_id := os.urandom(16))
+            requests.note(request_id := ids.randbytes(16))
             requests.remember(request_id, b"outcome")
 
     def ratio():
@@ -173,11 +176,9 @@ def test_what_daemons_spend_on_a_run_is_in_proportion_to_a_bare_spawn(tmp_path):
         run_many(leader, 20)
 
         def ratio():
-            idle = sum(cpu_percent(fleet.nodes, 3)) / 100
-            before, begun = spent(fleet), time.monotonic()
+            before = spent(fleet)
             run_many(leader, RUNS)
-            daemons = spent(fleet) - before - idle * (time.monotonic() - begun)
-            return daemons / bare(RUNS)
+            return (spent(fleet) - before) / bare(RUNS)
 
         assert_at_most(DAEMONS_FOR_A_RUN, ratio)
 
@@ -185,10 +186,7 @@ def test_what_daemons_spend_on_a_run_is_in_proportion_to_a_bare_spawn(tmp_path):
 def run_many(leader, count):
     for _ in range(count):
         leader.post("/api/v1/jobs/quick/run")
-    while any(
-        leader.get(f"/api/v1/runs?state={s}&limit=1")["items"] for s in ("pending", "running")
-    ):
-        time.sleep(0.2)
+    wait_for(lambda: leader.get("/api/v1/cluster")["open_runs"] == 0, what="all runs to end")
 
 
 def spent(fleet):
