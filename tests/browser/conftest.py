@@ -2,7 +2,12 @@
 
 `browser_window` is imported inside the fixtures: it skips where the extra `browser` is missing, and a
 conftest cannot be skipped.
+
+Only the browser processes outlive a test: each starts at most once per pytest worker. Every test gets
+its own services, window and cookies, so tests run in any order and on any worker.
 """
+
+from contextlib import AsyncExitStack
 
 import pytest
 import pytest_asyncio
@@ -23,7 +28,7 @@ async def browser():
 # --- the services in this process, with something in every state -------------------------------------------
 
 
-@pytest_asyncio.fixture(scope="session", loop_scope="session")
+@pytest_asyncio.fixture(loop_scope="session")
 async def office():
     with fast_directory() as path:
         office = await Office.open(path)
@@ -39,39 +44,48 @@ async def desk_window(browser, office, request):
     from browser_window import window  # noqa: PLC0415  # see above
 
     async with window(browser, office.base, **getattr(request, "param", {})) as watched:
-        form = {"name": "ada", "password": PASSWORD}
-        await watched.context.request.post(f"{office.base}/login", form=form)
+        await watched.sign_in(name="ada", password=PASSWORD)
         yield watched
 
 
-@pytest_asyncio.fixture(
-    scope="session", loop_scope="session", params=["chromium", "firefox", "webkit"]
-)
-async def any_browser(request, office):
+@pytest_asyncio.fixture(scope="session", loop_scope="session")
+async def tab_of():
+    """Give a function that returns the tab of a browser, which it starts on first use."""
     from webdriver import open_tab  # noqa: PLC0415  # see above
 
-    async with open_tab(request.param, office.base) as tab:
-        await tab.go("/login")
-        await tab.fill("Name", "ada")
-        await tab.fill("Password", PASSWORD)
-        await tab.press("Enter")
-        await tab.until("location.pathname === '/'")
-        yield tab
+    tabs = {}
+    async with AsyncExitStack() as stack:
+
+        async def get(name):
+            if name not in tabs:
+                tabs[name] = await stack.enter_async_context(open_tab(name))
+            return tabs[name]
+
+        yield get
+
+
+@pytest_asyncio.fixture(loop_scope="session", params=["chromium", "firefox", "webkit"])
+async def any_browser(request, tab_of, office):
+    """Give a new tab on the sign-in page: in Chromium, in Firefox and in WebKit."""
+    tab = await tab_of(request.param)
+    await tab.begin(office.base)
+    yield tab
+    await tab.renew()
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def desk_tab(any_browser):
-    """Give a new tab on the pages, signed in: in Chromium, in Firefox and in WebKit."""
-    await any_browser.renew()
+    """Give a new tab on the pages, signed in, in each of the browsers."""
+    await any_browser.sign_in(name="ada", password=PASSWORD)
     return any_browser
 
 
 # --- real nodes ----------------------------------------------------------------------------------------
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """Run a cluster of one: a real process that runs real scripts."""
+    """Run a cluster of one: a real process that runs real scripts. Tests use distinct job names."""
     with Fleet(tmp_path_factory.mktemp("node"), 1) as fleet:
         yield fleet.nodes[0]
 
@@ -82,5 +96,5 @@ async def node_window(browser, node, request):
     from browser_window import window  # noqa: PLC0415  # see above
 
     async with window(browser, node.url, **getattr(request, "param", {})) as watched:
-        await watched.context.request.post(f"{node.url}/login", form={"token": TOKEN})
+        await watched.sign_in(token=TOKEN)
         yield watched

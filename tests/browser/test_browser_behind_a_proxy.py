@@ -4,7 +4,7 @@ import asyncio
 import re
 
 import pytest
-from browser_window import chromium, expect, window
+from browser_window import expect, window
 from fleet import Fleet, wait_for
 from nginx import NAME, nginx_before
 from notice_servers import http_sink
@@ -13,9 +13,8 @@ from oidc_provider import client_settings, company_at_work
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 PASSWORD = "correct horse battery"
-ONLY_HERE = f"--host-resolver-rules=MAP {NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"
 BROKEN = {"name": "broken", "script": "exit 3", "notify": {"channels": ["chat"]}}
-COUNTING = "for i in $(seq 500); do echo line $i; sleep 0.1; done\n"
+COUNTING = "for i in $(seq 1800); do echo line $i; sleep 0.1; done\n"
 
 
 def options_of(settings):
@@ -29,7 +28,7 @@ def press(page, name):
 
 
 @pytest.mark.parametrize("path", ["", "/tools/cron"])
-async def test_people_sign_in_run_follow_kill_and_open_links(tmp_path, path):
+async def test_people_sign_in_run_follow_kill_and_open_links(browser, tmp_path, path):
     async with company_at_work() as company:
         options = options_of(client_settings(company, tmp_path))
         fleet = Fleet(tmp_path, 3, "--trusted-proxy", "127.0.0.1", *options)
@@ -44,10 +43,7 @@ async def test_people_sign_in_run_follow_kill_and_open_links(tmp_path, path):
                 channel = {"kind": "webhook", "url": chat.url}
                 fleet["n2"].call("PUT", "/api/v1/notifications/channels/chat", channel)
                 fleet["n3"].post("/api/v1/jobs", BROKEN)
-                async with (
-                    chromium(ONLY_HERE) as browser,
-                    window(browser, base, ignore_https_errors=True) as watched,
-                ):
+                async with window(browser, base, ignore_https_errors=True) as watched:
                     await by_password(watched)
                     await run_and_kill(watched)
                     await open_a_link(watched, fleet, chat, BROKEN["name"])

@@ -20,25 +20,23 @@ async def test_a_form_outlives_the_leader_and_the_majority(browser, tmp_path):
         async with window(browser, here.url) as watched:
             watched.expect_status(503)
             page = watched.page
-            await watched.context.request.post(f"{here.url}/login", form={"token": TOKEN})
+            await watched.sign_in(token=TOKEN)
             await watched.go("/nodes")
             await expect(page.locator(".pill")).to_contain_text(f"leader {leader.name}")
             await expect(page.locator(f"#node-{leader.name}")).to_contain_text("leader")
 
             leader.kill()
-            await expect(page.locator(".pill")).not_to_contain_text(
-                f"leader {leader.name}", timeout=20_000
-            )
-            await expect(page.locator(".pill")).to_contain_text("· leader", timeout=20_000)
+            await expect(page.locator(".pill")).not_to_contain_text(f"leader {leader.name}")
+            await expect(page.locator(".pill")).to_contain_text("· leader")
             row = page.locator(f"#node-{leader.name}")
-            await expect(row).to_contain_text("Down", timeout=20_000)
+            await expect(row).to_contain_text("Down")
 
             await watched.go("/jobs/new")
             await page.get_by_label("Name", exact=True).fill("typed before the fall")
             await page.get_by_label("Script", exact=True).fill("echo still here\n")
             other.kill()
             banner = page.get_by_text("No leader since")
-            await expect(banner).to_be_visible(timeout=20_000)
+            await expect(banner).to_be_visible()
             await page.get_by_role("button", name="Save", exact=True).click()
             await expect(page.get_by_role("alert")).to_contain_text("Everything you typed is kept")
             await expect(page.get_by_label("Name", exact=True)).to_have_value(
@@ -47,7 +45,7 @@ async def test_a_form_outlives_the_leader_and_the_majority(browser, tmp_path):
             await expect(page.get_by_label("Script", exact=True)).to_have_value("echo still here\n")
 
             other.start()
-            await expect(banner).to_be_hidden(timeout=30_000)
+            await expect(banner).to_be_hidden()
             await page.get_by_role("button", name="Try again").click()
             await expect(page.get_by_role("heading", level=1)).to_have_text("typed before the fall")
 
@@ -57,7 +55,7 @@ async def test_a_drill_hands_leadership_over_and_accounts_for_every_tick(browser
         leader, here = fleet.leader(), fleet.followers()[0]
         async with window(browser, here.url) as watched:
             page = watched.page
-            await watched.context.request.post(f"{here.url}/login", form={"token": TOKEN})
+            await watched.sign_in(token=TOKEN)
             await watched.go("/jobs/new")
             await page.get_by_label("Name", exact=True).fill("steady")
             await page.get_by_label("Schedule", exact=True).fill("@every 2s")
@@ -68,11 +66,9 @@ async def test_a_drill_hands_leadership_over_and_accounts_for_every_tick(browser
             await page.get_by_role("button", name="Hand over").click()
             await page.get_by_role("dialog").get_by_role("button", name="Hand over").click()
             head = page.locator(".head")
-            await expect(head).to_contain_text(
-                f"Leadership went from {leader.name}", timeout=20_000
-            )
+            await expect(head).to_contain_text(f"Leadership went from {leader.name}")
             rows = page.locator("tbody tr")
-            await expect(rows.nth(3)).to_be_visible(timeout=30_000)
+            await expect(rows.nth(3)).to_be_visible()
             await expect(rows.first).not_to_contain_text(f"node {leader.name},")
             await expect(page.locator(".tile").nth(3)).to_contain_text("0 twice, 0 jobs behind")
 
@@ -84,7 +80,7 @@ async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row
         here.post("/api/v1/jobs", body)
         async with window(browser, here.url) as watched:
             page = watched.page
-            await watched.context.request.post(f"{here.url}/login", form={"token": TOKEN})
+            await watched.sign_in(token=TOKEN)
             await watched.go("/cluster/drill")
             await page.get_by_role("button", name="Freeze").click()
             dialog = page.get_by_role("dialog")
@@ -94,14 +90,14 @@ async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row
             head = page.locator(".head")
             await expect(head).to_contain_text(f"{leader.name} was frozen for 10 s.")
             said = f"Leadership went from {leader.name}"
-            await expect(head).to_contain_text(said, timeout=60_000)
+            await expect(head).to_contain_text(said)
             await asyncio.to_thread(
                 wait_for, lambda: "the drill is over" in leader.log.read_text(), 90, "its return"
             )
             row = page.locator(f"#node-{leader.name}")
             await watched.go("/nodes")
-            await expect(row).to_contain_text("Up", timeout=60_000)
+            await expect(row).to_contain_text("Up")
             await page.go_back()
-            await expect(page.locator("tbody tr").nth(3)).to_be_visible(timeout=60_000)
+            await expect(page.locator("tbody tr").nth(3)).to_be_visible()
             await expect(page.locator(".tile").nth(3)).to_contain_text("0 twice, 0 jobs behind")
             assert "frozen for a drill: 10 s, asked by" in leader.log.read_text()

@@ -65,8 +65,7 @@ async def test_all_that_a_filter_finds_on_any_page_are_paused_but_those_that_are
     )
     for number in range(65):
         await office.job(f"fleet {number:02d}", tags=["fleet", "ours" if number > 2 else "theirs"])
-    form = {"name": "pat", "password": PASSWORD}
-    await desk_window.context.request.post(f"{office.base}/login", form=form)
+    await desk_window.sign_in(name="pat", password=PASSWORD)
     await desk_window.go("/jobs?q=tag:fleet")
     await expect(page.get_by_text("1–60 of 65 jobs")).to_be_visible()
     await page.get_by_label("All 65 that match, on all pages").check()

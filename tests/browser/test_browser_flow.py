@@ -39,11 +39,11 @@ async def test_a_night_that_stopped_is_mended_from_the_page(browser, tmp_path):
             node.post("/api/v1/jobs", {"name": name, "script": script, **fields, "after": after})
         first = node.post("/api/v1/jobs/extract/run")["id"]
         wait_for(
-            lambda: node.get(f"/api/v1/flows/{first}")["state"] == "failed", 30, "the flow to end"
+            lambda: node.get(f"/api/v1/flows/{first}")["state"] == "failed", 60, "the flow to end"
         )
         async with window(browser, node.url, **PHONE) as watched:
             page = watched.page
-            await watched.context.request.post(f"{node.url}/login", form={"token": TOKEN})
+            await watched.sign_in(token=TOKEN)
             await watched.go("/")
             attention = page.get_by_role("region", name="Needs attention")
             await expect(attention).to_contain_text("no region mars")

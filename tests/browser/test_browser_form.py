@@ -81,6 +81,23 @@ TONES = """[...document.querySelectorAll('.picture .tone')].map(
   (it) => `${it.className.split('t-')[1]}: ${it.textContent.trim()}`).join('; ')"""
 
 
+WORK_PER_KEY = """(() => {
+  const KEYS = 20, { matchAll } = window.String.prototype, { createElement } = document;
+  const numbers = new MutationObserver(() => {});
+  numbers.observe(document.querySelector('.numbers'), { childList: true });
+  let tokens = 0, elements = 0;
+  window.String.prototype.matchAll = function* (pattern) {
+    for (const match of matchAll.call(this, pattern)) { tokens += 1; yield match; }
+  };
+  document.createElement = (tag) => { elements += 1; return createElement.call(document, tag); };
+  for (let i = 0; i < KEYS; i += 1) document.activeElement.dispatchEvent(new Event('input'));
+  window.String.prototype.matchAll = matchAll;
+  delete document.createElement;
+  return { tokens: tokens / KEYS, elements: elements / KEYS, renumbered: numbers.takeRecords().length };
+})()"""
+"""How many tokens the editor reads and how many elements it creates for one key press."""
+
+
 async def test_a_script_has_colours_and_says_at_its_line_what_is_wrong(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Script", "\n#!/bin/sh\nif ls $HOME # don't\nthen echo 'a # b'\n")
@@ -107,11 +124,10 @@ async def test_a_long_script_is_written_without_waiting(desk_tab):
     await desk_tab.until("document.querySelector('.picture').textContent.endsWith(\"x\\n'it\")")
     assert (await desk_tab.run(TONES)).endswith("soft: # so on; ok: 'it")
     assert await desk_tab.run("document.querySelectorAll('.picture *').length") < 1500
-    took = await desk_tab.run(
-        "((it, start) => { for (let i = 0; i < 20; i += 1) it.dispatchEvent(new Event('input'));"
-        " return (performance.now() - start) / 20; })(document.activeElement, performance.now())"
-    )
-    assert took < 100, f"{took} ms for a key"
+    work = await desk_tab.run(WORK_PER_KEY)
+    assert 0 < work["tokens"] < 4000, work  # the script has 45,000
+    assert 0 < work["elements"] < 1500, work
+    assert work["renumbered"] == 0, work
     widths = "[document.activeElement, document.querySelector('.picture pre')].map((it) => it.scrollWidth)"
     await desk_tab.until(f"(([box, it]) => Math.abs(box - it) < 20)({widths})")
 

@@ -5,10 +5,11 @@ import re
 
 import pytest
 from browser_window import expect, window
+from fleet import wait_for
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
-COUNTING = "#!/bin/bash\nfor i in $(seq 500); do echo line $i; sleep 0.1; done\n"
+COUNTING = "#!/bin/bash\nfor i in $(seq 1800); do echo line $i; sleep 0.1; done\n"
 NO_SCRIPTS = {"java_script_enabled": False}
 
 
@@ -37,6 +38,15 @@ async def delete(watched):
     watched.expect_status(404)  # the page may look once more while it is left
     await button(page, "Delete").click()
     await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+
+
+async def logged(node, page, text):
+    """Wait until the log of the run that the page shows contains the text."""
+    await expect(page).to_have_url(re.compile("/runs/"))
+    path = f"/api/v1/runs/{page.url.rpartition('/')[2].partition('?')[0]}/log"
+    await asyncio.to_thread(
+        wait_for, lambda: text.encode() in node.call("GET", path).body, 60, text
+    )
 
 
 async def test_from_the_set_up_link_to_live_output_in_five_clicks(browser, node):
@@ -112,16 +122,13 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
 
 
 @pytest.mark.parametrize("node_window", [NO_SCRIPTS], indirect=True)
-async def test_create_watch_kill_and_delete_without_scripts(node_window):
+async def test_create_watch_kill_and_delete_without_scripts(node_window, node):
     page = node_window.page
     await create(node_window, "plain", COUNTING)
     await button(page, "Run now").click()
     log = page.get_by_role("log")
-    for _ in range(100):
-        if "line 2\n" in await log.text_content():
-            break
-        await page.wait_for_timeout(100)
-        await page.get_by_role("link", name="Load again").click()
+    await logged(node, page, "line 2\n")
+    await page.get_by_role("link", name="Load again").click()
     await expect(log).to_contain_text("line 2\n")
     await kill(page)
     await expect(page.locator("main")).to_contain_text("Kill asked for")
@@ -159,7 +166,7 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
 
 
 @pytest.mark.parametrize("node_window", [NO_SCRIPTS], indirect=True)
-async def test_a_file_is_uploaded_without_scripts_too(node_window):
+async def test_a_file_is_uploaded_without_scripts_too(node_window, node):
     page = node_window.page
     await node_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("uploaded plainly")
@@ -170,7 +177,7 @@ async def test_a_file_is_uploaded_without_scripts_too(node_window):
     await button(page, "Save").click()
     await expect(page.get_by_text("2 Windows line ends (CRLF) of a.sh became LF.")).to_be_visible()
     await button(page, "Run now").click()
-    await page.wait_for_timeout(1000)
+    await logged(node, page, "from a.sh")
     await page.reload()
     await expect(page.get_by_role("log")).to_contain_text("from a.sh")
 
@@ -181,16 +188,16 @@ async def test_output_goes_on_while_its_node_restarts(node_window, node):
     await button(page, "Run now").click()
     log = page.get_by_role("log")
     await expect(log).to_contain_text("line 2\n")
-    await asyncio.to_thread(node.stop)
-    await expect(page.get_by_text("does not answer.")).to_be_visible(timeout=10_000)
+    await asyncio.to_thread(node.stop, 60)
+    await expect(page.get_by_text("does not answer.")).to_be_visible()
     await asyncio.to_thread(node.start)
-    await expect(page.get_by_text("does not answer.")).to_be_hidden(timeout=30_000)
+    await expect(page.get_by_text("does not answer.")).to_be_hidden()
     seen = len(re.findall(r"line \d+\n", await log.text_content()))
-    await expect(log).to_contain_text(f"line {seen + 20}\n", timeout=30_000)
+    await expect(log).to_contain_text(f"line {seen + 20}\n")
     numbers = [int(number) for number in re.findall(r"line (\d+)\n", await log.text_content())]
     assert numbers == list(range(1, len(numbers) + 1))
     await kill(page)
-    await expect(page.locator(".head .badge")).to_have_text("Killed", timeout=20_000)
+    await expect(page.locator(".head .badge")).to_have_text("Killed")
     node_window.forgive("ERR_CONNECTION_REFUSED", "ERR_INCOMPLETE_CHUNKED_ENCODING")
 
 

@@ -1,9 +1,8 @@
 """Shortcuts, their list and their switch; and the palette."""
 
-import asyncio
-
 import pytest
 from browser_window import expect
+from waiting import eventually
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -16,14 +15,14 @@ async def press(page, *keys):
 
 async def stands_on(page, name):
     """Wait until the link is the active element, also when the system gave another window focus."""
-    async with asyncio.timeout(5):
-        while await page.evaluate("document.activeElement?.textContent?.trim()") != name:
-            await asyncio.sleep(0.05)
+    is_active = "(name) => document.activeElement?.textContent?.trim() === name"
+    await eventually(lambda: page.evaluate(is_active, name), f"the focus on {name}")
 
 
 async def test_keys_lead_from_page_to_page(desk_window):
     page = desk_window.page
     await desk_window.go("/")
+    await page.evaluate("() => { window.setTimeout = () => 0; }")  # `g` waits however long it takes
     await press(page, "g", "j")
     await expect(page).to_have_url(f"{desk_window.base}/jobs")
     await desk_window.go("/jobs/by%20hand")
@@ -33,7 +32,7 @@ async def test_keys_lead_from_page_to_page(desk_window):
 
 async def test_keys_lead_from_row_to_row(desk_window):
     page = desk_window.page
-    await desk_window.go("/jobs?tag=prod")  # other tests make jobs of their own
+    await desk_window.go("/jobs?tag=prod")
     await press(page, "j")
     await stands_on(page, "crm-sync")
     await press(page, "j")

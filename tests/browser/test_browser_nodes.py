@@ -21,7 +21,7 @@ async def test_a_rack_is_found_among_five_hundred_nodes_and_back_leads_to_the_ra
         assert await faults_in(page) == []
         await racks.get_by_role("link", name="r03").click()
         await expect(page.get_by_text("40 nodes match")).to_be_visible()
-        await page.get_by_label("Find nodes").press_sequentially("web-12", delay=20)
+        await page.get_by_label("Find nodes").press_sequentially("web-12")
         await expect(page.get_by_text("10 nodes match")).to_be_visible()
         await page.go_back()
         await expect(racks.get_by_role("link")).to_have_count(14)

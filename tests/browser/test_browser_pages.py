@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 @pytest.mark.parametrize("desk_window", [{"forced_colors": "active"}], indirect=True)
 async def test_states_stay_visible_with_forced_colours(desk_window):
-    await desk_window.go("/jobs?q=tag%3Aprod")  # others have made more jobs than a page holds
+    await desk_window.go("/jobs?q=tag%3Aprod")
     strip = desk_window.page.get_by_role("img", name="Last 5 runs: 4 succeeded, 1 lost")
     await expect(strip).to_be_visible()
     await expect(desk_window.page.get_by_text("Failed").first).to_be_visible()
@@ -19,7 +19,7 @@ async def test_the_filter_follows_the_typing_keeps_the_focus_and_the_address(des
     page = desk_window.page
     await desk_window.go("/jobs")
     box = page.get_by_label("Find jobs")
-    await box.press_sequentially("tag:backup", delay=20)
+    await box.press_sequentially("tag:backup")
     await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
     await expect(page).to_have_url(desk_window.base + "/jobs?q=tag%3Abackup")
     await expect(box).to_be_focused()
@@ -74,7 +74,7 @@ async def test_output_with_colours_arrives_while_one_watches(desk_window, office
     await office.write(run["id"], b"yes\n")
     await expect(log).to_contain_text("Proceed? yes\n")
     await office.finish(run["id"], "failed")
-    await expect(page.locator(".head .badge")).to_have_text("Failed", timeout=10_000)
+    await expect(page.locator(".head .badge")).to_have_text("Failed")
     await expect(page.locator("main")).to_contain_text("general error")
 
 
@@ -99,7 +99,7 @@ async def test_nine_tabs_with_live_output_are_all_alive(desk_window, office):
         await expect(page.get_by_role("log")).to_contain_text("line 2\n")
     await office.write(office.run_ids["live"], b"for all\n")
     for page in pages:
-        await expect(page.get_by_role("log")).to_contain_text("for all\n", timeout=10_000)
+        await expect(page.get_by_role("log")).to_contain_text("for all\n")
     tenth = await desk_window.context.new_page()
     await tenth.goto(f"{desk_window.base}/jobs")
     await expect(tenth.get_by_role("heading", level=1)).to_have_text("Jobs")

@@ -5,9 +5,16 @@ from browser_window import expect, window
 from oidc_provider import company_at_work, provider_for
 from page_looks import faults_in
 from page_visitor import serving
-from sample_services import ADMIN, Office, fast_directory
+from sample_services import ADMIN, PASSWORD, Office, fast_directory
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
+
+
+async def test_user_signs_in_with_a_password(any_browser):
+    await any_browser.fill("Name", "ada")
+    await any_browser.fill("Password", PASSWORD)
+    await any_browser.press("Enter")
+    await any_browser.until("location.pathname === '/'")
 
 
 async def test_the_company_s_login_leads_where_one_wanted_and_keeps_what_was_typed(browser):
@@ -52,7 +59,7 @@ async def _send_a_form_after_its_session(watched, office):
     await tab.wait_for_url(f"{watched.base}/")
     await page.get_by_role("button", name="I am signed in, go on").click()
     await page.get_by_role("button", name="Send it now").click()
-    await expect(page.get_by_role("heading", level=1)).to_have_text("night", timeout=30_000)
+    await expect(page.get_by_role("heading", level=1)).to_have_text("night")
 
 
 async def test_a_link_in_a_chat_opens_its_page_once_one_has_signed_in(browser):

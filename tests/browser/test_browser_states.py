@@ -27,23 +27,73 @@ BELOW_A_PATH = [
 ]
 
 
-async def faults_of(person, lines):
+SECTIONS = (
+    "/jobs/new",
+    "/jobs/{job}/",
+    "/jobs",
+    "/calendar",
+    "/runs",
+    "/cluster",
+    "/settings",
+    "/",
+)
+"""Parts of the sweep, each with its own cluster. A route is in the first that its path begins with."""
+
+
+def section_of(route):
+    return next(it for it in SECTIONS if route.split()[1].startswith(it))
+
+
+async def faults_of(person, lines, **options):
     """Play each line and look at the page; returns the lines whose page has faults."""
     found = {}
     for line in lines:
         await person.play(line)
-        found[line] = await faults_in(person.page)
+        found[line] = await faults_in(person.page, **options)
     return {line: faults for line, faults in found.items() if faults}
 
 
-async def test_every_page_in_every_state(browser):
+@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize(
+    "measures_all",
+    [False, pytest.param(True, marks=pytest.mark.slow)],
+    ids=["each-look", "each-text"],
+)
+async def test_every_page_in_every_state(browser, section, measures_all):
+    states = {route: lines for route, lines in STATES.items() if section_of(route) == section}
+    assert states
     async with player(browser, fill, fill_corners) as person:
         person.watched.expect_status(401, 403, 404, 409, 412, 422, 503)
         found = {}
-        for route, lines in STATES.items():
-            found |= await faults_of(person, lines)
+        for route, lines in states.items():
+            found |= await faults_of(person, lines, measures_all=measures_all)
             assert person.office.shown == route
         assert found == {}
+
+
+async def test_sweep_finds_planted_faults_on_a_page_that_passed_before(browser):
+    plant = "(css) => { const it = new CSSStyleSheet(); it.replaceSync(css); document.adoptedStyleSheets = [it]; }"
+    async with player(browser, fill) as person:
+        page = person.page
+        assert await faults_of(person, ["/jobs"]) == {}
+        await person.play("/jobs")
+        await page.evaluate(
+            "document.querySelector('nav').append(document.createElement('button'))"
+        )
+        await page.evaluate(
+            plant,
+            "@media (prefers-color-scheme: dark) { h1 { color: #333 !important } }"
+            "@media (prefers-color-scheme: light) { tbody tr:last-child td { background: #666 !important } }"
+            "h1 { min-width: 400px }",
+        )
+        found = await faults_in(page)
+    assert {fault[:2] for fault in found[:-1]} == {
+        ("light", "button-name"),
+        ("light", "target-size"),
+        ("light", "color-contrast"),
+        ("dark", "color-contrast"),
+    }
+    assert found[-1][0].endswith("px wide")
 
 
 async def test_scripts_and_forms_work_below_the_path_of_a_public_address(browser):
@@ -109,10 +159,10 @@ async def test_ten_thousand_jobs_are_sixty_rows_and_one_step_to_any(browser):
         assert await crowd(person.office, 10_000, strips=100) == 10_000
         assert await faults_of(person, CROWDED) == {}
         await person.play("/jobs")
-        await expect(page.get_by_text("1–60 of 10,000 jobs")).to_be_visible(timeout=30_000)
+        await expect(page.get_by_text("1–60 of 10,000 jobs")).to_be_visible()
         assert await page.locator("*").count() < 4000
         await page.get_by_label("Find jobs").fill("07777")
-        await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible(timeout=30_000)
+        await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
         await page.get_by_role("link", name=LONG % 7777, exact=True).click()
         heading = page.get_by_role("heading", level=1)
-        await expect(heading).to_have_text(LONG % 7777, timeout=30_000)
+        await expect(heading).to_have_text(LONG % 7777)

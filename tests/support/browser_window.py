@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 import pytest
+from nginx import NAME
+from waiting import HANG_SECONDS
 
 try:
     from axe_playwright_python.async_playwright import Axe
@@ -33,25 +35,27 @@ FLAGS = [
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
+    "--no-proxy-server",
+    # Nothing but loopback can be reached. Intercepting requests instead would turn the cache off.
+    f"--host-resolver-rules=MAP {NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
 ]
 CLOSE_SECONDS = 10
-PATIENCE_MS = 30_000
-"""How busy the machine is decides no test."""
+HANG_MS = HANG_SECONDS * 1000
 WIDE = {"width": 1280, "height": 860}
 
 
 @asynccontextmanager
-async def chromium(*flags):
-    """Start the system's Chromium, with more flags if it needs them."""
+async def chromium():
+    """Start the system's Chromium."""
     program = os.environ.get("CRONCORD_CHROMIUM") or shutil.which("chromium")
     if program is None:
         message = "no Chromium: apt-get install chromium, or set CRONCORD_CHROMIUM"
         if os.environ.get("CRONCORD_REQUIRE_BROWSER"):
             pytest.fail(message)
         pytest.skip(message)
-    expect.set_options(timeout=PATIENCE_MS)
+    expect.set_options(timeout=HANG_MS)
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=program, args=[*FLAGS, *flags])
+        browser = await playwright.chromium.launch(executable_path=program, args=FLAGS)
         yield browser
         await _close(browser)
 
@@ -71,6 +75,11 @@ class Watched:
         answer = await self.page.goto(self.base + path)
         return answer.status
 
+    async def sign_in(self, **form):
+        """Sign in without loading a page."""
+        answer = await self.context.request.post(f"{self.base}/login", form=form, max_redirects=0)
+        assert answer.status == 303, await answer.text()
+
     def expect_status(self, *statuses):
         """Say that pages of this test will answer with these."""
         self.expected |= set(statuses)
@@ -81,16 +90,16 @@ class Watched:
 
     def note_console(self, message):
         status = re.search(r"the server responded with a status of (\d+)", message.text)
+        url = message.location["url"]
+        if url.endswith("/favicon.ico") and urlsplit(url).netloc != urlsplit(self.base).netloc:
+            return  # the mock of another site has no icon
         if message.type == "error" and not (status and int(status[1]) in self.expected):
-            self.faults.append(message.text)
+            self.faults.append(f"{message.text} ({url})")
 
-    async def only_loopback(self, route):
-        host = urlsplit(route.request.url).hostname
-        if host in {"127.0.0.1", "localhost", "::1", urlsplit(self.base).hostname}:
-            await route.continue_()
-        else:
-            self.faults.append(f"left the machine: {route.request.url}")
-            await route.abort()
+    def note_request(self, request):
+        host = urlsplit(request.url).hostname
+        if host not in {None, "127.0.0.1", "localhost", "::1", urlsplit(self.base).hostname}:
+            self.faults.append(f"tried to leave the machine: {request.url}")
 
 
 @asynccontextmanager
@@ -98,14 +107,14 @@ async def window(browser, base, **options):
     """Open a window that is not signed in; fails on faults when it closes."""
     settings = {"reduced_motion": "reduce", "locale": "en-GB", "timezone_id": "Europe/Berlin"}
     context = await browser.new_context(**settings | {"viewport": WIDE} | options)
+    context.set_default_timeout(HANG_MS)
     watched = Watched(context, await context.new_page(), base)
     context.on("weberror", lambda it: watched.faults.append(str(it.error)))  # in any of its tabs
     context.on("console", watched.note_console)
-    await context.route("**/*", watched.only_loopback)
+    context.on("request", watched.note_request)
     try:
         yield watched
     finally:
-        await context.unroute_all(behavior="ignoreErrors")
         await _close(context)
     assert watched.faults == [], watched.faults
 

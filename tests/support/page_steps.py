@@ -7,11 +7,11 @@ from browser_window import expect, window
 from cut_replica import Cut
 from page_visitor import serving
 from sample_services import ADMIN, PASSWORD, Office, fast_directory
+from waiting import eventually
 
 from croncord.state.notify_commands import SetPublicUrl
 
-DRAFT_MS = 700
-"""After this long without typing the browser has kept a draft."""
+_HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
 
 
 @asynccontextmanager
@@ -99,11 +99,11 @@ class Player:
         await expect(self.page.get_by_text(text).filter(visible=True).first).to_be_visible()
 
     async def _rest(self, _):
-        await self.page.wait_for_timeout(DRAFT_MS)
+        """Stop typing until the browser has stored a draft."""
+        await eventually(lambda: self.page.evaluate(_HAS_DRAFT), "a draft")
 
     async def _as(self, name):
-        form = {"name": name, "password": PASSWORD}
-        await self.watched.context.request.post(f"{self.office.base}/login", form=form)
+        await self.watched.sign_in(name=name, password=PASSWORD)
         self.is_ada = False
 
     async def _session(self, _ends):

@@ -4,6 +4,8 @@ import re
 from contextlib import asynccontextmanager
 from html.parser import HTMLParser
 
+import aiohttp_jinja2
+import jinja2
 from aiohttp.test_utils import TestClient
 from sample_services import PASSWORD
 from web_clients import NodeServer
@@ -50,6 +52,22 @@ class Visitor:
         return await self.client.post(path, data=data, allow_redirects=False)
 
 
+class CompiledTemplates(jinja2.BytecodeCache):
+    """Compiles each template once per process, although every test has a server of its own."""
+
+    def __init__(self):
+        self._code = {}
+
+    def load_bytecode(self, bucket):
+        bucket.code = self._code.get((bucket.key, bucket.checksum))
+
+    def dump_bytecode(self, bucket):
+        self._code[bucket.key, bucket.checksum] = bucket.code
+
+
+_COMPILED = CompiledTemplates()
+
+
 def pages_of(office):
     """Return a server of the office's pages; `office.shown` is the route of the last that was opened."""
 
@@ -59,6 +77,7 @@ def pages_of(office):
 
     app = create_app(office.services, error_page=render_error)
     setup_pages(app, office.services, office.logs)
+    aiohttp_jinja2.get_env(app).bytecode_cache = _COMPILED
     app.on_response_prepare.append(note)
     return NodeServer(app)
 

@@ -18,9 +18,8 @@ import aiohttp
 import pytest
 from browser_window import FLAGS
 from fleet import free_ports
+from waiting import HANG_SECONDS
 
-PATIENCE_SECONDS = 30
-"""How busy the machine is decides no test."""
 AGAIN_SECONDS = 0.05
 WIDE, PHONE = (1280, 860), (390, 800)
 KEYS = {
@@ -45,6 +44,7 @@ MARIONETTE = {
     "POST window/new": "NewWindow",
     "POST window": "SwitchToWindow",
     "DELETE window": "CloseWindow",
+    "DELETE cookie": "DeleteAllCookies",
     "GET screenshot": "TakeScreenshot",
 }
 """The commands that are used, by their names over HTTP and in Firefox."""
@@ -72,10 +72,10 @@ class WebDriverError(Exception):
 class Tab:
     """A browser with one page."""
 
-    def __init__(self, name, send, base):
+    def __init__(self, name, send):
         self.name = name
         self._send = send
-        self._base = base
+        self._base = ""
 
     async def go(self, path):
         """Open a page of the site under test, and wait until its scripts have started."""
@@ -90,8 +90,22 @@ class Tab:
         """Wait until the scripts of the page have started."""
         await self.until("'ready' in document.documentElement.dataset")
 
+    async def begin(self, base):
+        """Turn to the site at this address and open its sign-in page."""
+        self._base = base
+        await self.go("/login")
+
+    async def sign_in(self, **form):
+        """Sign in without loading another page."""
+        sent = "{method: 'POST', body: new URLSearchParams(arguments[0]), redirect: 'manual'}"
+        answer = await self.run(f"fetch('/login', {sent}).then((it) => it.type)", form)
+        assert answer == "opaqueredirect"
+
     async def renew(self):
-        """Go on in a new tab; what was typed or kept in the old one is gone."""
+        """Go on in a new, empty tab; cookies and what was typed or kept in the old one are gone."""
+        await self._send(
+            "DELETE cookie"
+        )  # the next site differs only in its port: it would get them
         new = await self._send("POST window/new", type="tab")
         await self._send("DELETE window")
         await self._send("POST window", handle=new["handle"], name=new["handle"])
@@ -170,7 +184,7 @@ class Tab:
         return await self._send("POST execute/sync", script=script, args=list(arguments))
 
     async def _wait(self, script, *arguments):
-        found, end = None, monotonic() + PATIENCE_SECONDS
+        found, end = None, monotonic() + HANG_SECONDS
         while not found and monotonic() < end:
             with suppress(WebDriverError):  # the page is changing
                 found = await self._script(script, *arguments)
@@ -188,23 +202,24 @@ def _keys(keys):
 
 
 @asynccontextmanager
-async def open_tab(name, base):
-    """Start a browser for the site at this address, without cookies or anything else from before."""
+async def open_tab(name):
+    """Start a browser with a profile, a home directory, ports and a display of its own."""
     async with AsyncExitStack() as stack:
         profile = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         directory = Path(stack.enter_context(profile))
         start = {"chromium": _chromium, "firefox": _firefox, "webkit": _webkit}[name]
-        yield Tab(name, await start(stack, directory), base)
+        tab = Tab(name, await start(stack, directory))
+        await tab.resize(WIDE)
+        yield tab
 
 
 # --- how each is started; returns what sends it a command ------------------------------------------------
 
 
-async def _chromium(stack, _directory):
+async def _chromium(stack, directory):
     options = {"binary": _program(os.environ.get("CRONCORD_CHROMIUM") or "chromium")}
-    nobody_else = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"
-    options["args"] = ["--headless", nobody_else, *FLAGS]
-    return await _driver(stack, "chromedriver", {"goog:chromeOptions": options})
+    options["args"] = ["--headless", *FLAGS]
+    return await _driver(stack, "chromedriver", {"goog:chromeOptions": options}, _home(directory))
 
 
 async def _webkit(stack, directory):
@@ -217,13 +232,15 @@ async def _webkit(stack, directory):
     display = ":" + await _written(screen)
     options = {"binary": browser, "args": ["--automation"]}
     capabilities = {"webkitgtk:browserOptions": options}
-    return await _driver(stack, "WebKitWebDriver", capabilities, DISPLAY=display)
+    # Without a graphics card, compositing would emulate one.
+    screen_settings = {"DISPLAY": display, "WEBKIT_DISABLE_COMPOSITING_MODE": "1"}
+    return await _driver(stack, "WebKitWebDriver", capabilities, _home(directory) | screen_settings)
 
 
-async def _driver(stack, program, capabilities, **environment):
+async def _driver(stack, program, capabilities, environment):
     """Start a driver with a browser; commands go to it over HTTP."""
     (port,) = free_ports(1)
-    await _process(stack, [program, f"--port={port}"], env=os.environ | environment)
+    await _process(stack, [program, f"--port={port}"], env=environment)
     session = await stack.enter_async_context(aiohttp.ClientSession(f"http://127.0.0.1:{port}"))
 
     async def ask(method, path, body=None):
@@ -233,7 +250,7 @@ async def _driver(stack, program, capabilities, **environment):
                 raise WebDriverError(value)
             return value
 
-    for _ in range(int(PATIENCE_SECONDS / AGAIN_SECONDS)):
+    for _ in range(int(HANG_SECONDS / AGAIN_SECONDS)):
         with suppress(aiohttp.ClientConnectionError):
             await ask("GET", "/status")
             break
@@ -253,7 +270,8 @@ async def _firefox(stack, directory):
     any_port = 'user_pref("marionette.port", 0);'  # it writes into its profile which
     (directory / "user.js").write_text(any_port)
     flags = ["--headless", "--offline", "--marionette", "--no-remote", "--profile", str(directory)]
-    await _process(stack, ["firefox-esr", *flags])  # offline: it reaches loopback, nothing else
+    # Offline, it reaches loopback and nothing else.
+    await _process(stack, ["firefox-esr", *flags], env=_home(directory))
     port = int(await _written(directory / "MarionetteActivePort"))
     reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=2**24)
     stack.callback(writer.close)
@@ -273,6 +291,12 @@ async def _firefox(stack, directory):
     await receive()  # its greeting
     await send("POST session", capabilities={})
     return send
+
+
+def _home(directory):
+    """Return an environment in which a browser shares no cache or settings with another one."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
+    return kept | {"HOME": str(directory)}
 
 
 def _program(*names):
@@ -299,7 +323,7 @@ async def _process(stack, command, **options):
 
 async def _written(path):
     """Wait until a program has written a line to the file."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
+    async with asyncio.timeout(HANG_SECONDS):
         while not (path.exists() and path.read_text().endswith(("\n", *"0123456789"))):
             await asyncio.sleep(AGAIN_SECONDS)
     return path.read_text().strip()
