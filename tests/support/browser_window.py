@@ -46,8 +46,9 @@ WIDE = {"width": 1280, "height": 860}
 
 @asynccontextmanager
 async def chromium():
-    """Start the system's Chromium."""
-    program = os.environ.get("CRONCORD_CHROMIUM") or shutil.which("chromium")
+    """Start the system's Chromium; its headless shell, where installed, needs much less CPU."""
+    installed = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    program = os.environ.get("CRONCORD_CHROMIUM") or installed
     if program is None:
         message = "no Chromium: apt-get install chromium, or set CRONCORD_CHROMIUM"
         if os.environ.get("CRONCORD_REQUIRE_BROWSER"):
