@@ -74,7 +74,7 @@ def run_crons(day: datetime, directory: Path, found: Path) -> None:
             text = crontab(f"{found}/{off}-$(date +\\%s)")
             crons.enter_context(system_cron(directory / str(n), text, **clock))
         time.sleep((AHEAD + APART).total_seconds() - 5)
-    wait_for(lambda: all(map(has_ended, found.iterdir())), 60, "all commands to have ended")
+    wait_for(lambda: all(map(has_ended, found.iterdir())), what="all commands to have ended")
     for path in found.iterdir():
         seen, _, name = path.name.partition("=")
         off, _, second = seen.partition("-")
@@ -108,13 +108,28 @@ def test_every_run_of_a_day_is_as_under_cron(tmp_path, place):  # noqa: F811
         for minute, names in sorted(by_minute.items()):
             sleep_until(machine, minute - timedelta(seconds=3))
             paths = [here / name for name in names]
-            wait_for(lambda p=paths: all(it.exists() and has_ended(it) for it in p), 60, names)
+            wait_for(
+                lambda p=paths: all(it.exists() and has_ended(it) for it in p), what=str(names)
+            )
         sleep_until(machine, day + timedelta(days=1, seconds=-30))
-        time.sleep(5)
-        rows = node.get("/api/v1/runs?limit=1000")["items"]
+        rows = runs_until_now(fleet, node)
     assert {path.name: facts(path) for path in here.iterdir()} == wanted
     ends = Counter(int(lines[-1].removeprefix("ended ")) for lines in wanted.values())
     assert Counter(row["exit_code"] for row in rows) == ends  # a missed tick has a row without one
+
+
+def runs_until_now(fleet, node) -> list[dict]:
+    """Return all run records, once a later scheduled time has been decided and nothing is active."""
+    node.post("/api/v1/jobs", {"name": "later", "script": "true", "schedule": "* * * * * *"})
+    later = wait_for(lambda: node.get("/api/v1/runs?job=later")["items"], what="a later run")
+    fleet.wait_run(later[-1]["id"])
+
+    def ended():
+        rows = node.get("/api/v1/runs?limit=1000")["items"]
+        rows = [row for row in rows if row["job"] != "later"]
+        return not any(row["state"] in ("pending", "running") for row in rows) and rows
+
+    return wait_for(ended, what="all runs to have ended")
 
 
 def sleep_until(machine: SleepyMachine, moment: datetime) -> None:

@@ -3,11 +3,12 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PASS_SECONDS = 60
+"""Between two passes of the retention."""
 LOUD = "head -c 3000000 /dev/urandom | base64\n"
 
 
@@ -43,7 +44,7 @@ def test_runs_days_and_bytes_to_keep_hold_on_every_node(tmp_path):
         day = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
         since, until = (f"{day - timedelta(days=n):%Y-%m-%dT%H:%M:%SZ}" for n in (7, 5))
         node.post("/api/v1/jobs/short/backfill", {"since": since, "until": until})
-        wait_for(lambda: len(rows(node, "short")) == 3, 20, "the backfill")
+        wait_for(lambda: len(rows(node, "short")) == 3, what="the backfill")
         for each in fleet.nodes:
             wait_for(
                 lambda each=each: (
@@ -51,12 +52,12 @@ def test_runs_days_and_bytes_to_keep_hold_on_every_node(tmp_path):
                     and rows(each, "small") == small[:1:-1]
                     and rows(each, "short") == short
                 ),
-                2 * PASS_SECONDS + 20,
-                f"{each.name} to forget",
+                seconds=2 * PASS_SECONDS + HANG_SECONDS,
+                what=f"{each.name} to forget",
             )
             assert sorted(rows(each, "plain")) == sorted(plain)
         for each in fleet.nodes:
-            wait_for(lambda each=each: gauge(each, "croncord_output_copies") == 9, 20, "copies")
+            wait_for(lambda each=each: gauge(each, "croncord_output_copies") == 9, what="copies")
             gone = each.call("GET", f"/api/v1/runs/{few[0]}/log?stale=allow")
             assert gone.status == 404
 

@@ -8,12 +8,13 @@ import time
 
 import psutil
 import pytest
-from fleet import Fleet, wait_for
+from fleet import HANG_SECONDS, Fleet, wait_for
+from tuned_nodes import lost_after
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 SCRIPT = "while :; do date +%s.%N; sleep 0.05; done\n"
-LOST_SECONDS = 60
+LOST_SECONDS = 15
 
 
 def cut_power(node):
@@ -31,14 +32,14 @@ def cut_power(node):
     for process in doomed:
         with contextlib.suppress(psutil.NoSuchProcess):
             process.kill()
-    node.process.wait(10)
+    node.process.wait(HANG_SECONDS)
     psutil.wait_procs(doomed, timeout=10)
     return at
 
 
 def output(node, run_id, **query):
     words = "".join(f"&{name}={value}" for name, value in query.items())
-    answer = node.call("GET", f"/api/v1/runs/{run_id}/log?stale=allow{words}", timeout_seconds=30)
+    answer = node.call("GET", f"/api/v1/runs/{run_id}/log?stale=allow{words}")
     assert answer.status == 200, answer.body
     return answer.body
 
@@ -48,7 +49,7 @@ def start_printing(fleet, **fields):
     fleet["n1"].post("/api/v1/jobs", job)
     run_id = fleet["n1"].post("/api/v1/jobs/printer/run", {})["id"]
     run = fleet.wait_run(run_id, "running")
-    wait_for(lambda: output(fleet["n1"], run_id).count(b"\n") >= 60, 30, "some output")
+    wait_for(lambda: output(fleet["n1"], run_id).count(b"\n") >= 60, what="some output")
     return run
 
 
@@ -59,7 +60,7 @@ def gauge(node, name):
 
 @pytest.mark.parametrize("disk", ["kept", "lost"])
 def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_path, disk):
-    with Fleet(tmp_path) as fleet:
+    with Fleet(tmp_path).running(lost_after(LOST_SECONDS)) as fleet:
         run = start_printing(fleet)
         run_id, machine = run["id"], fleet[run["node"]]
         confirmed = machine.get(f"/api/v1/runs/{run_id}")["log"]["confirmed_bytes"]
@@ -73,10 +74,10 @@ def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_
             assert last > cut_at - 1
 
         # Agreed, once the run counts as lost: the copies are equal and nothing confirmed is gone.
-        fleet.wait_run(run_id, "lost", seconds=LOST_SECONDS + 40)
+        fleet.wait_run(run_id, "lost")
         where = f"/api/v1/runs/{run_id}"
-        wait_for(lambda: others[0].get(where)["log"]["sha256"], 20, "an agreed output")
-        wait_for(lambda: len(others[0].get(where)["log"]["copies"]) == 2, 20, "equal copies")
+        wait_for(lambda: others[0].get(where)["log"]["sha256"], what="an agreed output")
+        wait_for(lambda: len(others[0].get(where)["log"]["copies"]) == 2, what="equal copies")
         agreed = others[0].get(where)["log"]
         assert agreed["recovered"] == "quorum"
         assert agreed["bytes"] >= confirmed
@@ -91,7 +92,7 @@ def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_
             (machine.data_dir / "agent.journal").unlink(missing_ok=True)
         machine.start()
         fleet.wait_ready()
-        wait_for(lambda: len(machine.get(where)["log"]["copies"]) == 3, 60, "three equal copies")
+        wait_for(lambda: len(machine.get(where)["log"]["copies"]) == 3, what="three equal copies")
         whole = output(machine, run_id)
         assert whole.startswith(first)
         assert all(output(node, run_id) == whole for node in others)
@@ -103,24 +104,24 @@ def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_
 
 
 def test_when_another_attempt_took_over_the_first_one_ends_where_the_others_agreed(tmp_path):
-    with Fleet(tmp_path) as fleet:
+    with Fleet(tmp_path).running(lost_after(LOST_SECONDS)) as fleet:
         run = start_printing(fleet, delivery="at_least_once")
         run_id, machine = run["id"], fleet[run["node"]]
         cut_power(machine)
         others = fleet.alive()
         where = f"/api/v1/runs/{run_id}"
         taken_over = lambda: others[0].get(where)["attempts"]  # noqa: E731 - asked again and again
-        wait_for(taken_over, LOST_SECONDS + 40, "a second attempt")
-        wait_for(lambda: taken_over()[0]["log"]["sha256"], 20, "an agreed output of the first")
+        wait_for(taken_over, what="a second attempt")
+        wait_for(lambda: taken_over()[0]["log"]["sha256"], what="an agreed output of the first")
         agreed = taken_over()[0]["log"]
         machine.start()
         fleet.wait_ready()
         others[0].post(f"{where}/kill", {})
         fleet.wait_run(run_id, "killed")
-        wait_for(lambda: len(machine.get(where)["log"]["copies"]) == 3, 30, "copies of the second")
+        wait_for(lambda: len(machine.get(where)["log"]["copies"]) == 3, what="copies of the second")
 
         def is_equal():
             found = {output(node, run_id, attempt=1) for node in fleet.nodes}
             return len(found) == 1 and len(found.pop()) == agreed["bytes"]
 
-        wait_for(is_equal, 60, "the first attempt to be the same everywhere")
+        wait_for(is_equal, what="the first attempt to be the same everywhere")
