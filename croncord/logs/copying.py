@@ -78,7 +78,7 @@ class Copying:
                 # An active run that finds no room is looked at again later, or when it is over.
                 if self.wish.closed is not None or not limit.locked():
                     async with limit:
-                        if await self._round():
+                        if await self._round() and not self._needs_repair():
                             return
                         if self._failures >= ROUNDS_UNTIL_MISSING:
                             await self._note_if_missing()
@@ -119,6 +119,11 @@ class Copying:
                 if is_whole:
                     return True
         return wish == self.wish and wish.closed is not None and not wish.closed.sha256
+
+    def _needs_repair(self) -> bool:
+        """Whether damage was reported during the round; no other copy is started for that."""
+        closed = self.wish.closed
+        return closed is not None and bool(closed.sha256) and self._local.is_damaged(self.key)
 
     async def _note_if_missing(self) -> None:
         """Find out whether the sources lack the output, or only this node cannot take it."""

@@ -11,6 +11,7 @@ from waiting import eventually
 
 from croncord.domain.run import LogInfo
 from croncord.errors import NotFound, StoreError, Unreachable
+from croncord.logs import copying
 from croncord.logs.keys import day_of, pack
 
 KEY = a_key()
@@ -239,6 +240,39 @@ async def test_a_damaged_copy_is_not_shown_while_another_node_has_a_sound_one(tm
         with pytest.raises(StoreError):
             await text(n2.store, KEY)
         assert await text(n2.store, KEY, holders=["n1", "n2"]) == whole
+
+
+async def test_damage_that_is_reported_again_during_a_repair_is_repaired_too(tmp_path, monkeypatch):
+    async with members(tmp_path) as (n1, n2):
+        for member in (n1, n2):
+            info = await write(member.store, KEY, numbered(9000), end())
+        local, late_reports = n2.store.local, [KEY]
+        seal = local.seal
+
+        async def seal_then_report(key):
+            await seal(key)
+            if late_reports:
+                local.note_damage(late_reports.pop())
+
+        monkeypatch.setattr(local, "seal", seal_then_report)
+        local.note_damage(KEY)
+        n2.replicator.want(KEY, ["n1", "n2"], info)
+        await eventually(lambda: KEY not in n2.replicator.wanted)
+        assert (late_reports, local.damaged) == ([], [])
+        assert await framed(n2.store, KEY) == await framed(n1.store, KEY)
+
+
+async def test_an_output_is_missing_while_no_source_has_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(copying, "ROUNDS_UNTIL_MISSING", 1)
+    async with members(tmp_path) as (n1, n2):
+        info = await write(n1.store, KEY, numbered(9000), end())
+        await n1.store.local.delete([KEY])
+        n2.replicator.want(KEY, ["n1", "n2"], info)
+        assert await eventually(lambda: n2.replicator.missing) == [KEY]
+        await write(n1.store, KEY, numbered(9000), end())
+        await eventually(lambda: KEY not in n2.replicator.wanted)
+        assert n2.replicator.missing == []
+        assert n2.store.status(KEY).info == info
 
 
 async def test_a_copy_that_lacks_only_the_end_frame_is_not_taken_for_whole(tmp_path):
