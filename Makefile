@@ -4,7 +4,7 @@ PYTHON ?= $(shell command -v python3.11 || command -v python3)
 VENV   ?= .venv
 BIN    := $(VENV)/bin
 
-BROWSERS := chromium chromium-driver firefox-esr webkit2gtk-driver xvfb fonts-dejavu-core
+BROWSERS := chromium chromium-headless-shell chromium-driver firefox-esr webkit2gtk-driver xvfb fonts-dejavu-core
 
 WHEELHOUSE_PYTHON ?= 3.11
 WHEELHOUSE_ARCH   ?= $(shell uname -m)
@@ -14,19 +14,22 @@ DEBIAN ?= 12
 PYTHON_OF_DEBIAN_12 := 3.11
 PYTHON_OF_DEBIAN_13 := 3.13
 
-# How long real processes and browsers take, the machine decides. A test that waited in vain is run once more, and
-# named at the end; a wrong result counts at once.
-PATIENT := --reruns 1 --only-rerun 'waited [0-9.]+ s for|never came to|Timeout|timed out'
+# The three test tiers. Each test is in exactly one; CONTRIBUTING.md explains the markers.
+BASIC       := (smoke or not (heavy or cluster or browser or hostile or guard))
+TEST        := not slow and $(BASIC)
+INTEGRATION := not slow and not $(BASIC)
 
-# Real nodes mostly wait, so each core takes a file of such tests. A thousand runs at once need the whole machine.
-ABREAST := -n $$(nproc) --dist loadfile
-ALONE   := tests/cluster/test_thousand_at_once.py
+# Each core takes whole files, in the order that tests/conftest.py gives them.
+PYTEST  := CRONCORD_REQUIRE_BROWSER=1 $(BIN)/python -m pytest
+ABREAST := -n $$(nproc) --dist loadfile --no-loadscope-reorder
+# A thousand runs at once, and the comparisons of CPU time, need the whole machine.
+ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 
 # Units that start no process.
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service notify crontab importing))
 
-.PHONY: bench bench-long check demo test lint types units simulation cluster guard hostile pages slow browser-tools \
-        wheel wheelhouse deb rpm clean help
+.PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
+        pages slow soaks chromium browser-tools wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -38,29 +41,42 @@ check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
 	$(BIN)/ruff check -q . && $(BIN)/ruff format -q --check . && $(BIN)/mypy
 	$(BIN)/python -m pytest -q -n logical $(QUICK)
 
-test: lint types units simulation cluster guard hostile pages  ## style, types, and all tests but the slow ones
+test: lint types chromium  ## style, types, unit tests, and a real cluster, upgrade and browser
+	$(PYTEST) $(ABREAST) -m '$(TEST)'
 
+test-integration: $(VENV)/.tested browser-tools  ## all other deterministic tests
+	$(PYTEST) $(ABREAST) -m '$(INTEGRATION)' $(addprefix --ignore ,$(ALONE))
+	$(PYTEST) -m '$(INTEGRATION)' $(ALONE)
+
+test-long: slow soaks  ## random seeds, timed fuzzing, planted bugs, packages and soaks: hours
+	$(PYTEST) $(ABREAST) --hypothesis-profile=fresh -m hypothesis
+
+slow: $(VENV)/.tested browser-tools
+	$(PYTEST) -m slow
+
+soaks: $(VENV)/.tested
+	$(BIN)/python tests/soak/ledger_soak.py --minutes 30
+	$(BIN)/python tests/soak/raft_soak.py --minutes 60
+	$(BIN)/python tests/soak/raft_fuzz.py --minutes 10
+	$(BIN)/python tests/soak/raft_large_state.py
+	$(BIN)/python tests/soak/steady_hour.py
+
+# One kind of test, from the first two tiers.
 units: $(VENV)/.tested
-	$(BIN)/python -m pytest
+	$(PYTEST)
 
-simulation: $(VENV)/.tested
-	$(BIN)/python -m pytest -n $$(nproc) -m 'simulation and not slow'
+simulation hostile: $(VENV)/.tested
+	$(PYTEST) $(ABREAST) -m '$@ and not slow'
 
 cluster: $(VENV)/.tested
-	$(BIN)/python -m pytest $(PATIENT) $(ABREAST) -m 'cluster and not browser and not slow' --ignore $(ALONE)
-	$(BIN)/python -m pytest $(PATIENT) -m 'cluster and not slow' $(ALONE)
+	$(PYTEST) $(ABREAST) -m 'cluster and not browser and not slow' $(addprefix --ignore ,$(ALONE))
+	$(PYTEST) -m 'cluster and not slow' $(ALONE)
 
 guard: $(VENV)/.tested
-	$(BIN)/python -m pytest -m guard
-
-hostile: $(VENV)/.tested
-	$(BIN)/python -m pytest $(ABREAST) -m hostile
+	$(PYTEST) -m guard
 
 pages: $(VENV)/.tested browser-tools
-	CRONCORD_REQUIRE_BROWSER=1 $(BIN)/python -m pytest $(PATIENT) -m 'browser and not slow'
-
-slow: $(VENV)/.tested  ## the long suites: thousands of simulated faults
-	$(BIN)/python -m pytest -m slow
+	$(PYTEST) $(ABREAST) -m 'browser and not slow'
 
 bench: $(VENV)/.measured  ## every figure in its short form
 	$(BIN)/python benchmarks/all.py
@@ -74,12 +90,18 @@ lint: $(VENV)/.tested  ## style only
 types: $(VENV)/.tested  ## types only
 	$(BIN)/mypy
 
-browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
-	@for it in chromium chromedriver firefox-esr WebKitWebDriver Xvfb; do \
+# $(call need,PROGRAMS,PACKAGES): as root, install the packages if a program is missing; else say what to install.
+need = for it in $(1); do \
 	  command -v $$it >/dev/null && continue; \
-	  if [ "$$(id -u)" != 0 ]; then echo "The page tests need browsers: sudo apt-get install $(BROWSERS)" >&2; exit 1; fi; \
-	  apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $(BROWSERS); exit; \
+	  if [ "$$(id -u)" != 0 ]; then echo "The page tests need browsers: sudo apt-get install $(2)" >&2; exit 1; fi; \
+	  apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $(2); exit; \
 	done
+
+chromium:
+	@$(call need,chromium,chromium chromium-headless-shell fonts-dejavu-core)
+
+browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
+	@$(call need,chromium chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))
 
 wheel: $(VENV)/bin/python  ## build the wheel into dist/
 	$(BIN)/pip wheel --quiet --no-deps --wheel-dir dist .

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+LONG_KINDS = {"cluster", "browser", "hostile"}
+
 # Container images often tell Python to write no bytecode. The tests start hundreds of processes, and
 # each would compile the whole package: bytecode is kept then, but in the virtual environment.
 if sys.dont_write_bytecode:
@@ -51,3 +53,11 @@ def pytest_cmdline_main(config):
     is_worker = "PYTEST_XDIST_WORKER" in os.environ
     if is_whole and is_default and not is_worker and config.getoption("numprocesses", 0) is None:
         config.option.numprocesses = "logical"
+
+
+def pytest_collection_modifyitems(items):
+    """Put the files with real nodes and browsers first, so that no core ends the run alone with one."""
+    long_files = {
+        item.path for item in items if LONG_KINDS & {it.name for it in item.iter_markers()}
+    }
+    items.sort(key=lambda item: item.path not in long_files)

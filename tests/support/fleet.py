@@ -133,7 +133,8 @@ class FleetNode:
             with self.open(method, path, body, **options) as answer:
                 return Answer(answer.status, answer.headers, answer.read())
         except urllib.error.HTTPError as error:
-            return Answer(error.code, error.headers, error.read())
+            with error:
+                return Answer(error.code, error.headers, error.read())
 
     def open(self, method: str, path: str, body=None, *, timeout_seconds=HANG_SECONDS, **headers):
         """Make one request with the admin token and return the response with its body unread."""
