@@ -65,8 +65,11 @@ soaks: $(VENV)/.tested
 units: $(VENV)/.tested
 	$(PYTEST)
 
-simulation hostile: $(VENV)/.tested
-	$(PYTEST) $(ABREAST) -m '$@ and not slow'
+simulation: $(VENV)/.tested
+	$(PYTEST) $(ABREAST) -m 'simulation and not slow'
+
+hostile: $(VENV)/.tested
+	$(PYTEST) $(ABREAST) -m 'hostile and not slow'
 
 cluster: $(VENV)/.tested
 	$(PYTEST) $(ABREAST) -m 'cluster and not browser and not slow' $(addprefix --ignore ,$(ALONE))
