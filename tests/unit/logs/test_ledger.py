@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -168,6 +169,7 @@ def expected(model, where, limit, before):
     return sorted(filter(is_wanted, model.values()), key=lambda r: r.id, reverse=True)[:limit]
 
 
+@pytest.mark.heavy
 @settings(max_examples=35)
 @given(steps=steps, limit=st.integers(1, 6), data=st.data())
 def test_whatever_is_put_pages_equal_a_filtered_sorted_list(tmp_path_factory, steps, limit, data):

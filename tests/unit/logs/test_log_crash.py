@@ -35,6 +35,7 @@ def lives(path, chance):
     return [int(line.split()[1]) for line in lines]
 
 
+@pytest.mark.heavy
 async def test_a_writer_killed_at_any_moment_keeps_a_sound_prefix_with_all_that_was_durable(
     tmp_path,
 ):

@@ -20,6 +20,7 @@ READS_ALL = "--inh-caps +dac_read_search --ambient-caps +dac_read_search"
 """The project may lie where only root looks."""
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a /proc of its own")
 @pytest.mark.parametrize("hidepid", [1, 2])
 def test_a_kill_is_complete_and_honest_where_processes_are_hidden(tmp_path, hidepid):

@@ -148,6 +148,7 @@ async def test_a_node_joins_catches_up_by_snapshot_and_becomes_a_voter(group):
     assert len(await group.digests()) == 1
 
 
+@pytest.mark.heavy
 async def test_a_node_joins_by_a_snapshot_from_before_its_leader_was_a_member(tmp_path):
     group = Group(tmp_path, names=("ada",))
     ada = await group.start("ada")

@@ -25,6 +25,7 @@ def ours(expression, zone, policy, walk, first):
     return schedule.between(after, until, 10_000)
 
 
+@pytest.mark.heavy
 @MINUTE_BY_MINUTE
 @given(changes_and_expressions(), st.integers(0, 29 * 60))
 def test_the_default_policy_is_vixie_crons_minute_loop(case, first):
@@ -34,6 +35,7 @@ def test_the_default_policy_is_vixie_crons_minute_loop(case, first):
     assert ours(expression, change[0], "cron", walk, first) == wanted
 
 
+@pytest.mark.heavy
 @MINUTE_BY_MINUTE
 @given(
     changes_and_expressions(), st.sampled_from(["once", "skip", "every"]), st.integers(0, 29 * 60)

@@ -378,6 +378,7 @@ def test_a_tick_has_the_values_of_the_schedule_that_made_it_due():
     assert values == ["changes", "changes", "full", "changes"]
 
 
+@pytest.mark.heavy
 def test_many_runs_at_one_instant_are_decided_earlier():
     told = {}
     for workers in (10, 205, 1000):
