@@ -1,4 +1,4 @@
-"""`croncord address`: secret addresses that start a job or take reports of it."""
+"""`croncord webhook`: secret addresses that start a job or take reports of it."""
 
 import argparse
 from datetime import UTC, datetime
@@ -8,20 +8,25 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say, say_json, say_table
-from croncord.cli.parser import Nouns, add_noun, add_verb
+from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.cli.wire import path_of
 from croncord.errors import NotFound
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `address` and its verbs."""
-    verbs = add_noun(nouns, "address", "make, list and withdraw secret addresses of jobs")
+    """Add `webhook` and its verbs."""
+    verbs = add_noun(
+        nouns,
+        "webhook",
+        "manage webhooks that start jobs, and ping URLs for heartbeat monitoring of external jobs",
+    )
+    add_old_name(nouns, "address", of="webhook")
     create = add_verb(
         verbs,
         "create",
         connected(create_address),
         "make a secret address that starts a job and print it, this once",
-        example="croncord address create deploy gitlab\ncroncord address create mainframe-dump host --report",
+        example="croncord webhook create deploy gitlab\ncroncord webhook create mainframe-dump host --report",
     )
     create.add_argument("job", metavar="JOB")
     create.add_argument("name", metavar="NAME", help="what it is for")
@@ -35,19 +40,20 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "list",
         connected(list_addresses),
         "list the addresses of a job",
-        example="croncord address list deploy",
+        example="croncord webhook list deploy",
     )
     listing.add_argument("job", metavar="JOB")
     withdraw = add_verb(
         verbs,
-        "withdraw",
+        "revoke",
         connected(withdraw_address),
         "make an address worthless",
-        example="croncord address withdraw deploy gitlab",
+        example="croncord webhook revoke deploy gitlab",
         prints_data=False,
     )
     withdraw.add_argument("job", metavar="JOB")
     withdraw.add_argument("address_ref", metavar="NAME|ID")
+    add_old_name(verbs, "withdraw", of="revoke")
 
 
 async def create_address(client: Client, args: argparse.Namespace) -> None:
@@ -90,7 +96,7 @@ async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
     found = next((it for it in items if args.address_ref in (it["name"], it["id"])), None)
     if found is None:
         raise NotFound(
-            f"the job has no address {args.address_ref!r}", hint="See `croncord address list JOB`."
+            f"the job has no address {args.address_ref!r}", hint="See `croncord webhook list JOB`."
         )
     await client.delete(path_of("jobs", args.job, "addresses", found["id"]))
     say(f"Withdrew {words.cell(found['name'])}.")

@@ -23,9 +23,13 @@ class Noun(NamedTuple):
 
     module: str
     about: str
+    old_name: str = ""
+    """A hidden alias; the module adds it with `add_old_name`."""
 
 
 Nouns = Mapping[str, Noun]
+
+DESCRIPTION = "A distributed, highly available cron scheduler. No database or broker needed."
 
 NOUNS: Nouns = {
     "job": Noun("croncord.cli.job", "create, show, change and start jobs"),
@@ -44,8 +48,10 @@ NOUNS: Nouns = {
         "croncord.cli.notification", "who is told what about jobs and the cluster"
     ),
     "token": Noun("croncord.cli.token", "keys for programs"),
-    "address": Noun(
-        "croncord.cli.address", "secret addresses that start jobs, or take reports of them"
+    "webhook": Noun(
+        "croncord.cli.address",
+        "manage webhooks that start jobs, and ping URLs for heartbeats",
+        old_name="address",
     ),
     "audit": Noun("croncord.cli.audit", "who changed what"),
     "doctor": Noun("croncord.cli.doctor", "find what is wrong, and what to do"),
@@ -59,7 +65,7 @@ def root_parser(nouns: Nouns) -> Parser:
     parser = Parser(
         prog="croncord",
         usage="croncord [--url URL] [--token TOKEN] [--ca FILE] COMMAND …",
-        description="A cron for a fleet of machines, with no master to lose.",
+        description=DESCRIPTION,
         epilog=f"commands:\n{listed}\n\nexample:\n  croncord demo\n  croncord job --help",
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
@@ -107,10 +113,14 @@ def _run(arguments: Sequence[str], nouns: Nouns) -> int:
     if not args.noun:
         root.print_help(sys.stderr)
         return 2
-    name = args.noun[0]
+    renamed = {noun.old_name: name for name, noun in nouns.items() if noun.old_name}
+    name = renamed.get(args.noun[0], args.noun[0])
     if name not in nouns:
-        question = did_you_mean(name, list(nouns)) or "`croncord --help` lists the commands."
-        root.exit(2, f"error: there is no command {name!r}\nhint: {question}\n")
+        question = (
+            did_you_mean(name, [*nouns, *renamed], renamed)
+            or "Run `croncord --help` to list the commands."
+        )
+        root.exit(2, f"error: unknown command {name!r}\nhint: {question}\n")
     found = noun_parser(nouns[name]).parse_args(args.noun, argparse.Namespace(**vars(args)))
     handler: Handler = found.handler
     return handler(found)

@@ -3,7 +3,7 @@
 import argparse
 import difflib
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NoReturn, Protocol, TypeVar
@@ -20,6 +20,10 @@ P_co = TypeVar("P_co", bound=argparse.ArgumentParser, covariant=True)
 
 class Nouns(Protocol[P_co]):
     """Where parsers of commands are added: what `add_subparsers` returns, which has no name."""
+
+    @property
+    def choices(self) -> dict[str, Any]:
+        """The parser of each command, by every name that the command accepts."""
 
     def add_parser(self, *args: Any, **kwargs: Any) -> P_co:
         """Add the parser of one command."""
@@ -39,13 +43,35 @@ class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """End with exit status 2: what is wrong, and the nearest thing that exists."""
         hint = self._nearest(message) or f"`{self.prog} --help` explains the arguments."
+        for old in self._old_names():  # argparse lists them last, after "choose from"
+            message = re.sub(rf"(\(choose from .*), '?{old}'?(?=[,)])", r"\1", message)
         self.exit(2, f"error: {message}\nhint: {hint}\n")
+
+    def _old_names(self) -> dict[str, str]:
+        """Return the hidden aliases of this parser's commands, each with the current name."""
+        return {
+            name: current
+            for action in self._actions
+            if isinstance(action.choices, dict)
+            for name, parser in action.choices.items()
+            if (current := parser.prog.rpartition(" ")[2]) != name
+        }
+
+    def drop_old_names(self) -> None:
+        """Remove all hidden aliases, for generators that would list them."""
+        old_names = self._old_names()
+        for action in self._actions:
+            if isinstance(action.choices, dict):
+                for old in old_names:
+                    del action.choices[old]
+                for parser in action.choices.values():
+                    parser.drop_old_names()
 
     def _nearest(self, message: str) -> str:
         wrong_choice = re.search(r"invalid choice: '([^']*)'", message)
         if wrong_choice:
             choices = [c for a in self._actions for c in a.choices or ()]
-            return did_you_mean(wrong_choice[1], choices)
+            return did_you_mean(wrong_choice[1], choices, self._old_names())
         unknown = re.search(r"unrecognized arguments:.*?(--[\w-]+)", message)
         options = self.long_options()
         if unknown is None or unknown[1] in options:  # that of another command
@@ -63,10 +89,15 @@ class Parser(argparse.ArgumentParser):
         return found
 
 
-def did_you_mean(word: str, known: Sequence[str]) -> str:
-    """Return a question naming the nearest known word, or nothing."""
+def did_you_mean(word: str, known: Sequence[str], renamed: Mapping[str, str] | None = None) -> str:
+    """Return a question naming the nearest known word, by its new name if it is `renamed`, or nothing."""
     close = difflib.get_close_matches(word, known, n=1)
-    return f"Did you mean `{close[0]}`?" if close else ""
+    return f"Did you mean `{(renamed or {}).get(close[0], close[0])}`?" if close else ""
+
+
+def add_old_name(commands: Nouns[Any], old: str, *, of: str) -> None:
+    """Keep a renamed command working under its old name, which help does not list."""
+    commands.choices[old] = commands.choices[of]
 
 
 def add_noun(nouns: Nouns[Any], name: str, about: str) -> Verbs[Any]:

@@ -1,4 +1,4 @@
-"""`croncord run approve` and `refuse`: the word of a second person."""
+"""`croncord run approve` and `reject`: the word of a second person."""
 
 import argparse
 from typing import Any
@@ -7,12 +7,12 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import say, say_json
-from croncord.cli.parser import Verbs, add_verb
+from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.cli.wire import path_of
 
 
 def add_verbs_approval(verbs: Verbs[Any]) -> None:
-    """Add `approve` and `refuse`."""
+    """Add `approve` and `reject`."""
     approve = add_verb(
         verbs,
         "approve",
@@ -23,13 +23,14 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
     approve.add_argument("run", metavar="RUN")
     refuse = add_verb(
         verbs,
-        "refuse",
+        "reject",
         connected(refuse_run),
         "end a run that waits for approval",
-        example="croncord run refuse 06kh1v7qbs8n2g5m9k3d0r4c --note 'not before the release'",
+        example="croncord run reject 06kh1v7qbs8n2g5m9k3d0r4c --note 'not before the release'",
     )
     refuse.add_argument("run", metavar="RUN")
     refuse.add_argument("--note", default="", metavar="TEXT", help="why; its row says so")
+    add_old_name(verbs, "refuse", of="reject")
 
 
 async def approve_run(client: Client, args: argparse.Namespace) -> None:

@@ -1,4 +1,4 @@
-"""`croncord run files`: what a run left in `$CRONCORD_FILES`, as a list or as files."""
+"""`croncord run artifacts`: what a run left in `$CRONCORD_FILES`, as a list or as files."""
 
 import argparse
 import contextlib
@@ -11,7 +11,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say, say_json, say_table
-from croncord.cli.parser import Verbs, add_verb, whole_number
+from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.wire import path_of
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.reasons import os_error_text
@@ -21,21 +21,22 @@ _QUIET_SECONDS: Final = 60
 
 
 def add_verb_files(verbs: Verbs[Any]) -> None:
-    """Add `files`."""
+    """Add `artifacts`."""
     files = add_verb(
         verbs,
-        "files",
+        "artifacts",
         connected(show_files),
         "list or download the files that a run left",
         example=(
-            "croncord run files 06kh1v7qbs8n2g5m9k3d0r4c\n"
-            "croncord run files 06kh1v7qbs8n2g5m9k3d0r4c report.pdf --to /tmp"
+            "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c\n"
+            "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c report.pdf --to /tmp"
         ),
     )
     files.add_argument("run", metavar="RUN")
     files.add_argument("names", nargs="*", metavar="NAME", help="only these; default: all")
     files.add_argument("--to", type=Path, metavar="DIR", help="download them into this directory")
     files.add_argument("--attempt", type=whole_number, metavar="N", help="default: the last one")
+    add_old_name(verbs, "files", of="artifacts")
 
 
 async def show_files(client: Client, args: argparse.Namespace) -> None:

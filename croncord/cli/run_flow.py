@@ -1,4 +1,4 @@
-"""`croncord run flow` and `continue`: what one trigger set off, and going on from what failed in it."""
+"""`croncord run workflow` and `continue`: what one trigger set off, and going on from what failed in it."""
 
 import argparse
 from typing import Any
@@ -7,21 +7,22 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_json, say_table, state_colour
-from croncord.cli.parser import Verbs, add_verb, pair
+from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
 from croncord.cli.run_start import start
 from croncord.cli.wire import path_of
 
 
 def add_verbs_flow(verbs: Verbs[Any]) -> None:
-    """Add `flow` and `continue`."""
+    """Add `workflow` and `continue`."""
     flow = add_verb(
         verbs,
-        "flow",
+        "workflow",
         connected(show_flow),
         "show the flow of a run: all that one trigger set off",
-        example="croncord run flow 06kh1v7qbs8n2g5m9k3d0r4c",
+        example="croncord run workflow 06kh1v7qbs8n2g5m9k3d0r4c",
     )
     flow.add_argument("run", metavar="RUN")
+    add_old_name(verbs, "flow", of="workflow")
     go_on = add_verb(
         verbs,
         "continue",

@@ -1,4 +1,4 @@
-"""`croncord run log`: the output of a run on standard output, byte for byte."""
+"""`croncord run logs`: the output of a run on standard output, byte for byte."""
 
 import argparse
 from contextlib import aclosing
@@ -8,22 +8,22 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import note, say_bytes
-from croncord.cli.parser import Verbs, add_verb, whole_number
+from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.run_output import Piece, Position, read_output
 from croncord.cli.wait_for_run import wait_for_attempt_after
 from croncord.cli.wire import path_of
 
 
 def add_verb_log(verbs: Verbs[Any]) -> None:
-    """Add `log`."""
+    """Add `logs`."""
     log = add_verb(
         verbs,
-        "log",
+        "logs",
         connected(show_log),
         "print the output of a run, exactly as it was written",
         example=(
-            "croncord run log 06kh1v7qbs8n2g5m9k3d0r4c > backup.out\n"
-            "croncord run log -f --tail 20 06kh1v7qbs8n2g5m9k3d0r4c"
+            "croncord run logs 06kh1v7qbs8n2g5m9k3d0r4c > backup.out\n"
+            "croncord run logs -f --tail 20 06kh1v7qbs8n2g5m9k3d0r4c"
         ),
         prints_data=False,
     )
@@ -32,6 +32,7 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
     log.add_argument("--tail", type=whole_number, metavar="N", help="only the last N lines")
     log.add_argument("--attempt", type=whole_number, metavar="N", help="default: the last one")
     log.add_argument("--stream", choices=("stdout", "stderr"), help="default: both")
+    add_old_name(verbs, "log", of="logs")
 
 
 async def show_log(client: Client, args: argparse.Namespace) -> None:

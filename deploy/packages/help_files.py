@@ -8,19 +8,19 @@ import shtab
 from argparse_manpage.manpage import Manpage
 
 from croncord.__main__ import NOUNS
+from croncord.cli.main import DESCRIPTION
 from croncord.cli.parser import Parser, add_connection_options
 
 
 def whole_parser() -> Parser:
     """Return every command at once; the program itself reads only the one that it is asked for."""
-    parser = Parser(
-        prog="croncord", description="A cron for a fleet of machines, with no master to lose."
-    )
+    parser = Parser(prog="croncord", description=DESCRIPTION)
     parser.add_argument("--version", action="store_true", help="print the version")
     add_connection_options(parser)
     nouns = parser.add_subparsers(title="commands", metavar="COMMAND")
     for noun in NOUNS.values():
         importlib.import_module(noun.module).add_parser(nouns)
+    parser.drop_old_names()
     return parser
 
 
@@ -31,7 +31,7 @@ def write_help_files(place: Path, version: str) -> None:
         (place / shell).write_text(shtab.complete(parser, shell), encoding="utf-8")
     about = {
         "version": version,
-        "description": "a cron for a fleet of machines",
+        "description": "distributed, highly available cron scheduler",
         "manual_title": "CronCord",
     }
     (place / "croncord.1").write_text(str(Manpage(parser, _data=about)), encoding="utf-8")
