@@ -1,42 +1,42 @@
 ---
-# Rolls CronCord out, and makes good whatever has drifted. Safe to repeat at any time.
-- name: See who belongs to the cluster
+# Deploys CronCord and corrects configuration drift. You can run it again at any time.
+- name: Discover the cluster members
   hosts: "{{ croncord_group | default('croncord') }}"
   become: true
   gather_facts: false
   tasks:
-    - name: Ask the cluster
+    - name: Compare the inventory with the cluster
       ansible.builtin.import_role:
         name: croncord
         tasks_from: members
 
-- name: Install, configure and start
+- name: Install, configure and start CronCord
   hosts: croncord_taking_part
   become: true
   roles:
     - role: croncord
 
-- name: Wait for the members
+- name: Wait for the members to become ready
   hosts: croncord_serving
   become: true
   gather_facts: false
   tasks:
-    - name: Wait until it serves
+    - name: Wait until the node is ready
       ansible.builtin.import_role:
         name: croncord
         tasks_from: ready
 
-    - name: Have the founder join the others too, should it lose its disk
+    - name: Write the join addresses, now also on the first node
       ansible.builtin.import_role:
         name: croncord
         tasks_from: join
 
-    - name: See which host leads
+    - name: Find the leader
       ansible.builtin.import_role:
         name: croncord
         tasks_from: leader
 
-    - name: Put the leader at the end of the line
+    - name: Order the hosts so that the leader restarts last
       ansible.builtin.add_host:
         name: "{{ item }}"
         groups: croncord_line
@@ -47,18 +47,18 @@
           {{ ansible_play_hosts | map('extract', hostvars) | selectattr('croncord_leads')
              | map(attribute='inventory_hostname') | list }}
 
-- name: Restart members that run with an old release or configuration, one at a time
+- name: Restart members that have an outdated release or configuration, one at a time
   hosts: croncord_line
   become: true
   gather_facts: false
   serial: 1
   tasks:
-    - name: Take its turn
+    - name: Restart the node if needed
       ansible.builtin.import_role:
         name: croncord
         tasks_from: rolling
 
-- name: Start workers, or restart them, batch by batch
+- name: Start or restart the workers in batches
   hosts: "{{ groups.croncord_working | default([]) }}"
   become: true
   gather_facts: false
@@ -68,7 +68,7 @@
   vars:
     croncord_one: "{{ (groups.croncord_working | default(groups[croncord_group | default('croncord')])) | first }}"
   tasks:
-    - name: Take its turn
+    - name: Restart the node if needed
       ansible.builtin.import_role:
         name: croncord
         tasks_from: rolling

@@ -1,31 +1,31 @@
 ---
-# A new release, one host at a time, the leader last and after it has handed over. Scripts that run
-# are not touched. Goes back the same way: -e croncord_release=<a name under /opt/croncord>.
-- name: See that the cluster can take it
+# Rolling upgrade, one member at a time. The leader is upgraded last, after it has transferred leadership.
+# Running scripts are not interrupted. To roll back: -e croncord_release=<a directory name in /opt/croncord>.
+- name: Check that the cluster is ready for an upgrade
   hosts: "{{ croncord_group | default('croncord') }}"
   become: true
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Ask the cluster who belongs to it
+    - name: Compare the inventory with the cluster
       ansible.builtin.import_role:
         name: croncord
         tasks_from: members
 
-    - name: See that every member is well
+    - name: Check that every member is healthy
       ansible.builtin.import_role:
         name: croncord
         tasks_from: whole
 
-- name: Bring every host to the new release
+- name: Upgrade every host
   ansible.builtin.import_playbook: site.yml
 
-- name: See that it was done
+- name: Verify the upgrade
   hosts: croncord_taking_part
   become: true
   gather_facts: false
   tasks:
-    - name: See what runs
+    - name: Verify the running release
       ansible.builtin.import_role:
         name: croncord
         tasks_from: upgraded

@@ -1,4 +1,4 @@
-# A cluster of three nodes on one machine, with the image of the Containerfile beside this:
+# A three-node cluster on one host. Build the image from the Containerfile in this directory, then run:
 #   (umask 077; head -c 32 /dev/urandom | base64 > cluster.secret)
 #   docker compose up --detach && docker compose exec n1 croncord setup-link
 name: croncord

@@ -1,7 +1,7 @@
-"""Builds a package for Debian or for Red Hat's kin: `make deb`, `make rpm`.
+"""Build a Debian or RPM package: `make deb`, `make rpm`.
 
-The program lies in a virtual environment of its own, /usr/lib/croncord, made of a wheel house for the system's
-Python. So nothing needs to be built on the system that the package is for.
+The package contains a virtual environment, /usr/lib/croncord, built from a wheelhouse for the target system's
+Python. Nothing has to be compiled on the target system.
 """
 
 import argparse
@@ -34,8 +34,10 @@ def main() -> None:
     """Build what the command line asks for into `dist`."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kind", choices=["deb", "rpm"])
-    parser.add_argument("--python", required=True, help="that of the system, such as 3.11")
-    parser.add_argument("--release", required=True, help="the system, such as deb12 or el9")
+    parser.add_argument("--python", required=True, help="target Python version, such as 3.11")
+    parser.add_argument(
+        "--release", required=True, help="target distribution, such as deb12 or el9"
+    )
     parser.add_argument("--wheelhouse", type=Path, default=ROOT / "wheelhouse")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:

@@ -8,15 +8,15 @@
 Name:           croncord
 Version:        %{wanted_version}
 Release:        1%{wanted_dist}
-Summary:        Cron for a fleet of machines
+Summary:        Distributed, highly available cron scheduler
 License:        Apache-2.0
 AutoReqProv:    no
 Requires:       python%{wanted_python}, shadow-utils
 
 %description
-Jobs of many machines in one place, with no master to lose: nodes agree on what
-is started where, and each due tick has exactly one row in the history. With
-web pages, an HTTP API and a command line.
+CronCord runs scheduled jobs on a cluster of Linux hosts, with automatic
+failover and no external database or broker. Each scheduled run has exactly one
+record in the run history. It includes a web UI, an HTTP API and a CLI.
 
 %install
 cp -a %{staged}/. %{buildroot}/
@@ -24,15 +24,15 @@ cp -a %{staged}/. %{buildroot}/
 %post
 /usr/lib/croncord/set-up
 if [ $1 -eq 1 ]; then
-  echo "croncord: not started yet. Change /etc/croncord/croncord.toml if others are to reach this machine or"
-  echo "it is to join a cluster, then: systemctl enable --now croncord"
+  echo "croncord: the service is not started yet. To accept remote connections or join a cluster, edit"
+  echo "/etc/croncord/croncord.toml first. Start the service with: systemctl enable --now croncord"
 fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 
 %preun
 if [ $1 -eq 0 ]; then
   if [ -d /run/systemd/system ]; then systemctl disable --now croncord.service; fi
-  echo "croncord: data stay in /var/lib/croncord, changed settings in /etc/croncord/croncord.toml.rpmsave"
+  echo "croncord: data remains in /var/lib/croncord; a modified configuration is saved as /etc/croncord/croncord.toml.rpmsave"
 fi
 
 %postun
@@ -42,9 +42,9 @@ if [ $1 -eq 0 ]; then
 fi
 
 %posttrans
-# Scripts run on, and the new release adopts them.
+# Scripts keep running, and the new release adopts them.
 if [ -d /run/systemd/system ]; then
-  systemctl try-restart croncord.service || echo "croncord: the node did not start again; croncord doctor says why"
+  systemctl try-restart croncord.service || echo "croncord: the service failed to restart; run 'croncord doctor' to find the cause"
 fi
 
 %files

@@ -79,7 +79,7 @@ def test_certificates_are_renewed_without_a_restart(plain, wheel):
 def test_hosts_do_not_take_a_second_authority(plain, wheel, tmp_path):
     recap = plain.play("site.yml", wheel=wheel, croncord_tls_dir=str(tmp_path))
     assert recap.failed == 3
-    assert "their authority is not in" in recap.output
+    assert "their CA is not in" in recap.output
     assert list(tmp_path.iterdir()) == []
 
 

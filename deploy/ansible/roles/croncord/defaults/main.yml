@@ -1,83 +1,85 @@
 ---
-# What to install: a package of the system, a wheel on the control machine, or a version from a package index.
-# Path on the control machine or address of a .deb or .rpm, or a name in the hosts' own repositories: croncord,
-# or croncord=VERSION for apt and croncord-VERSION for dnf.
+# Installation source: a system package, a wheel on the control node, or a version from a package index.
+# croncord_package is a .deb or .rpm file (a path on the control node, or a URL), or a package name in the hosts'
+# repositories: croncord, croncord=VERSION (apt) or croncord-VERSION (dnf).
 croncord_package: ""
-croncord_wheel: ""            # path of croncord-*.whl on the control machine
-croncord_wheelhouse: ""       # directory of wheels on the control machine; empty: use an index
-croncord_version: ""          # version to fetch from an index when no wheel is given
-croncord_index_url: ""        # another index than the default one
-croncord_release: ""          # name of a release that is already on the hosts: go back to it
-croncord_keep_releases: 3     # how many releases stay on a host, the current one included
+croncord_wheel: ""            # path of croncord-*.whl on the control node
+croncord_wheelhouse: ""       # directory of wheels on the control node; if empty, a package index is used
+croncord_version: ""          # version to install from a package index if croncord_wheel is not set
+croncord_index_url: ""        # package index to use instead of pip's default
+croncord_release: ""          # roll back to this release, which must still be installed on the hosts
+croncord_keep_releases: 3     # number of releases to retain on a host, including the current one
 croncord_python: python3      # 3.11 or newer, with the venv module
-croncord_venv_package: python3-venv  # installed on Debian and its kin when the module is missing
+croncord_venv_package: python3-venv  # installed on Debian-based systems if the venv module is missing
 
-croncord_hold_level: ""       # true: keep the way back to the older release open; false: give it up
+# true: hold the cluster feature level, so that you can roll back an upgrade. false: release the hold.
+croncord_hold_level: ""
 
-# The cluster.
-croncord_group: croncord      # inventory group whose hosts are the cluster
+# Cluster.
+croncord_group: croncord      # inventory group that contains the cluster's hosts
 croncord_name: "{{ inventory_hostname }}"
-croncord_address: "{{ ansible_host | default(inventory_hostname) }}"  # how the others reach it
-croncord_listen: 0.0.0.0      # which of its own addresses it listens on
+croncord_address: "{{ ansible_host | default(inventory_hostname) }}"  # address that other nodes connect to
+croncord_listen: 0.0.0.0      # local IP address that the node listens on
 croncord_http_port: 8470
 croncord_raft_port: 8471
-croncord_public_url: ""       # where people reach the cluster, for instance https://cron.example.net
-croncord_trusted_proxies: []  # addresses and networks of the proxies before it
-croncord_labels: {}           # for the targets of jobs, for instance {rack: a, gpu: "yes"}
-croncord_role: auto           # voter, observer; or worker, which runs jobs and nothing else
-croncord_node_role: "{{ croncord_role }}"  # its older name
-croncord_max_runs: 0          # runs at once on this host; 0 is no limit
+croncord_public_url: ""       # URL at which users reach the cluster, for example https://cron.example.net
+croncord_trusted_proxies: []  # IP addresses and networks of the reverse proxies in front of the cluster
+croncord_labels: {}           # node labels that jobs can target, for example {rack: a, gpu: "yes"}
+croncord_role: auto           # auto, voter, observer, or worker (a node that only runs jobs)
+croncord_node_role: "{{ croncord_role }}"  # older name of croncord_role
+croncord_max_runs: 0          # maximum number of concurrent runs on this host; 0 means no limit
 croncord_log_level: info
 croncord_log_format: text
 
-# Secrets: from a vault, or made on first use and then read back from the hosts.
+# Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: the first playbook
+# run then generates them, and later runs read them from the hosts.
 croncord_secret: ""
-croncord_accept_secret: ""    # a second one that others may use, while the secret is being changed
+croncord_accept_secret: ""    # second cluster secret that the node accepts during a secret rotation
 croncord_bootstrap_token: ""
-# Where the admin token is left on the control machine; empty: nowhere.
+# File on the control node where the admin token is saved. If empty, the token is not saved.
 croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/croncord-admin.token' }}"
 
-# People sign in with the company's OpenID Connect provider: the settings oidc_… without that prefix,
-# for instance {issuer: "https://sso.example.com", client_id: croncord, group: ["ops=admin"]}.
+# Single sign-on (SSO) with OpenID Connect: the oidc_* settings without their prefix,
+# for example {issuer: "https://sso.example.com", client_id: croncord, group: ["ops=admin"]}.
 croncord_oidc: {}
-croncord_oidc_client_secret: ""  # from a vault
+croncord_oidc_client_secret: ""  # store this in a vault
 
-# TLS, for people and between the hosts.
+# TLS for the web UI, the HTTP API and traffic between nodes.
 croncord_tls: true
-croncord_tls_mode: require    # allow: for one run, while a running cluster moves to TLS, or away
-# Where the authority (ca.pem, ca.key) is made on first use on the control machine.
+croncord_tls_mode: require    # use allow for one playbook run when you enable or disable TLS on a running cluster
+# Directory on the control node where the first playbook run creates the certificate authority (ca.pem, ca.key).
 croncord_tls_dir: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/croncord-tls' }}"
-croncord_tls_ca_cert: ""      # an authority from a vault instead: its certificate in PEM
-croncord_tls_ca_key: ""       # and its key
-croncord_tls_hosts: []        # further names and addresses under which this host is called
-croncord_tls_days: 397        # how long a host's certificate is good
-croncord_tls_renew_days: 30   # one that ends within so many days is renewed
+croncord_tls_ca_cert: ""      # CA certificate (PEM) from a vault, used instead of croncord_tls_dir
+croncord_tls_ca_key: ""       # private key (PEM) of that CA
+croncord_tls_hosts: []        # additional host names and IP addresses for this host's certificate
+croncord_tls_days: 397        # validity of a host certificate in days
+croncord_tls_renew_days: 30   # renew a certificate that expires within this many days
 
-# The service.
-croncord_run_as: root         # anything else is made a system user; its jobs then all run as it
-croncord_user_groups: []      # further groups of that system user
-croncord_dropped_capabilities:  # only when it runs as root; neither it nor a job ever has them
+# systemd service.
+croncord_run_as: root         # any other user is created as a system user, and all jobs then run as that user
+croncord_user_groups: []      # supplementary groups of that system user
+croncord_dropped_capabilities:  # removed from the daemon and all jobs when the service runs as root
   - CAP_SYS_MODULE
   - CAP_SYS_BOOT
   - CAP_MAC_ADMIN
   - CAP_MAC_OVERRIDE
 croncord_open_files: 65536
-croncord_unit_extra: []       # further lines for the [Service] section
+croncord_unit_extra: []       # additional lines for the [Service] section
 
-# Places.
+# Directories.
 croncord_config_dir: /etc/croncord
 croncord_data_dir: /var/lib/croncord
 croncord_install_dir: /opt/croncord
 
-croncord_ready_seconds: 120   # how long to wait for a host to be a caught-up member, or a connected worker
-croncord_force: false         # restart and remove also where the cluster would lose its majority
-croncord_drain_seconds: 300   # remove.yml: how long to wait for the runs of a host that leaves
-croncord_remove_data: false   # remove.yml: also delete data, secrets and the system user
+croncord_ready_seconds: 120   # how long to wait for a member to catch up, or for a worker to connect
+croncord_force: false         # restart or remove nodes even if the cluster would lose its quorum
+croncord_drain_seconds: 300   # remove.yml: how long to wait for a node's active runs to finish
+croncord_remove_data: false   # remove.yml: also delete data, configuration, secrets and the system user
 
 # backup.yml
-croncord_backup_ledger: true  # with the rows of all runs and the audit trail
-croncord_backup_output: false  # with what the runs printed
-# Directory of the control machine where it is left; it holds password digests and every script.
+croncord_backup_ledger: true  # include the run history and the audit log
+croncord_backup_output: false  # include the logs of runs
+# Directory on the control node where the backup is saved. A backup contains password hashes and every script.
 croncord_backup_dir: "{{ inventory_dir | default(playbook_dir, true) }}"
-croncord_restore: ""          # a backup on the control machine: the whole cluster begins anew with it
-croncord_restore_options: []  # for `cluster restore`: --paused, --catch-up, --old-secret-file FILE …
+croncord_restore: ""          # backup file on the control node to restore the whole cluster from
+croncord_restore_options: []  # options for `croncord cluster restore`: --paused, --catch-up, --old-secret-file FILE …

@@ -1,6 +1,6 @@
 ---
-# What is not ready, or to be restarted, reads them when it starts.
-- name: Have it read its certificates again
+# A node that is not ready, or is about to be restarted, loads its certificates when it starts.
+- name: Reload the certificates
   ansible.builtin.systemd_service:
     name: croncord.service
     state: reloaded

@@ -11,19 +11,19 @@ _UTC = timezone.utc  # noqa: UP017 - Ansible may run on Python 3.9
 
 DOCUMENTATION = """
 module: croncord_authority
-short_description: Provides the certificate authority of a cluster
+short_description: Load or create the certificate authority (CA) of a cluster
 description:
-  - Returns certificate and key of the authority in a directory, and makes them when both are absent.
+  - Returns the CA certificate and key from a directory. Creates them if neither file exists.
 options:
   path:
-    description: The directory of ca.pem and ca.key.
+    description: The directory that contains ca.pem and ca.key.
     type: path
     required: true
 """
 
 RETURN = """
-cert: {description: The certificate in PEM; empty in a dry run before there is one., type: str}
-key: {description: The key in PEM., type: str}
+cert: {description: The CA certificate (PEM). Empty in check mode if there is no CA yet., type: str}
+key: {description: The CA private key (PEM)., type: str}
 """
 
 
@@ -33,12 +33,12 @@ def main() -> None:
     directory = Path(module.params["path"])
     certificate, key = directory / "ca.pem", directory / "ca.key"
     if certificate.exists() != key.exists():
-        module.fail_json(f"Of {certificate} and {key} one is missing; bring it back.")
+        module.fail_json(f"Only one of {certificate} and {key} exists. Restore the missing file.")
     if certificate.exists():
         try:
             found = read_authority(certificate.read_bytes(), key.read_bytes())
         except (ValueError, TypeError) as error:
-            module.fail_json(f"{certificate} and {key}: {error}")
+            module.fail_json(f"Cannot load the CA from {certificate} and {key}: {error}")
         module.exit_json(changed=False, cert=found.pem.decode(), key=found.key_pem.decode())
     if module.check_mode:
         module.exit_json(changed=True, cert="", key="")

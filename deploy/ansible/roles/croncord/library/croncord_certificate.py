@@ -20,24 +20,24 @@ _UTC = timezone.utc  # noqa: UP017 - Ansible may run on Python 3.9
 
 DOCUMENTATION = """
 module: croncord_certificate
-short_description: Makes the certificate of a node
+short_description: Issue the TLS certificate of a node
 description:
-  - Compares a node's present certificate with what it should be, and makes a new pair if need be.
-  - Touches no file. Runs on the control machine, so the authority's key stays there.
+  - Checks a node's current certificate and issues a new certificate and key if needed.
+  - Writes no files. Runs on the control node, so the CA key never leaves it.
 options:
-  authority_cert: {description: The authority's certificate in PEM., type: str, required: true}
-  authority_key: {description: The authority's key in PEM., type: str, required: true}
+  authority_cert: {description: The CA certificate (PEM)., type: str, required: true}
+  authority_key: {description: The CA private key (PEM)., type: str, required: true}
   name: {description: The node's name., type: str, required: true}
-  hosts: {description: Names and addresses of the node., type: list, elements: str, required: true}
-  present: {description: The node's present certificate in PEM., type: str, default: ""}
-  days: {description: How long a new one is good., type: int, default: 397}
-  renew_within_days: {description: When to renew one that is good., type: int, default: 30}
+  hosts: {description: Host names and IP addresses., type: list, elements: str, required: true}
+  present: {description: The node's current certificate (PEM)., type: str, default: ""}
+  days: {description: Validity of a new certificate in days., type: int, default: 397}
+  renew_within_days: {description: Renew this many days before expiry., type: int, default: 30}
 """
 
 RETURN = """
-cert: {description: A new certificate in PEM; empty when the present one fits., type: str}
-key: {description: Its key in PEM., type: str}
-reason: {description: Why a new one was made., type: str}
+cert: {description: The new certificate (PEM). Empty if no new one is needed., type: str}
+key: {description: The private key of the new certificate (PEM)., type: str}
+reason: {description: Why a new certificate was issued., type: str}
 """
 
 
@@ -66,24 +66,25 @@ def main() -> None:
             module.exit_json(changed=False, cert="", key="", reason="")
         cert, key = issue(authority, asked["name"], asked["hosts"], now, days=asked["days"])
     except (ValueError, TypeError) as error:
-        module.fail_json(f"{asked['name']}: {error}")
+        module.fail_json(f"Cannot issue a certificate for {asked['name']}: {error}")
     module.exit_json(changed=True, cert=cert.decode(), key=key.decode(), reason=reason)
 
 
 def _why_not(asked: dict[str, Any], authority: x509.Certificate, now: datetime) -> str:
     """Return what is wrong with the present certificate; empty when it fits."""
     if not asked["present"].strip():
-        return "there is none"
+        return "the host has no certificate"
     try:
         present = x509.load_pem_x509_certificate(asked["present"].encode())
     except ValueError:
-        return "it is unreadable"
+        return "the certificate cannot be parsed"
     ends_soon = now + timedelta(days=asked["renew_within_days"])
     wrong = {
-        "another authority signed it": not is_signed_by(present, authority),
-        "it names another node": nodes_of(present) != {asked["name"]},
-        "it names other hosts": set(hosts_of(present)) != set(with_own_hosts(asked["hosts"])),
-        "it ends soon": ends_at(present) < ends_soon,
+        "the certificate was signed by another CA": not is_signed_by(present, authority),
+        "the certificate is for another node": nodes_of(present) != {asked["name"]},
+        "the host names have changed": set(hosts_of(present))
+        != set(with_own_hosts(asked["hosts"])),
+        "the certificate expires soon": ends_at(present) < ends_soon,
     }
     return next((reason for reason, is_so in wrong.items() if is_so), "")
 

@@ -11,15 +11,15 @@ from ansible.module_utils.urls import open_url
 
 DOCUMENTATION = """
 module: croncord_ready
-short_description: Waits until a member answers /readyz with 200, or a worker is connected to one
+short_description: Wait until a member's /readyz returns 200, or a worker is connected to a member
 description:
-  - Stops early when the service has ended for good, or starts again and again.
-  - Fails with what the node last said.
+  - Fails early if the service has stopped or keeps restarting.
+  - On failure, returns the last lines of the daemon log.
 options:
-  url: {description: Address of the member; a worker has none., type: str}
-  ca_path: {description: The authority of its certificate., type: path}
-  seconds: {description: How long to wait., type: int, default: 120}
-  unit: {description: The service., type: str, default: croncord.service}
+  url: {description: The URL of the member. Omit it for a worker., type: str}
+  ca_path: {description: The CA file that verifies the member's certificate., type: path}
+  seconds: {description: The timeout in seconds., type: int, default: 120}
+  unit: {description: The systemd unit., type: str, default: croncord.service}
 """
 
 STARTS_MAX = 5
@@ -52,11 +52,11 @@ def main() -> None:
         if not reason:
             module.exit_json(changed=False)
         if service["ActiveState"] in ("failed", "inactive"):
-            _fail(module, f"it has ended for good, with status {service['ExecMainStatus']}")
+            _fail(module, f"the service stopped with exit status {service['ExecMainStatus']}")
         if int(service["NRestarts"]) >= restarts + STARTS_MAX:
-            _fail(module, "it ends again and again")
+            _fail(module, "the service keeps restarting")
         if time.monotonic() > deadline:
-            _fail(module, f"after {asked['seconds']} seconds {reason}")
+            _fail(module, f"timed out after {asked['seconds']} seconds ({reason})")
         time.sleep(1)
 
 
@@ -65,7 +65,7 @@ def _why_no_worker(service: dict[str, str]) -> str:
     status = service["StatusText"]
     if service["ActiveState"] == "active" and status.startswith("connected to "):
         return ""
-    return f"it says: {status}" if status else f"it is {service['ActiveState']}"
+    return f"status: {status}" if status else f"the service is {service['ActiveState']}"
 
 
 def _why_no_member(url: str, ca_path: str | None) -> str:
@@ -73,14 +73,14 @@ def _why_no_member(url: str, ca_path: str | None) -> str:
     try:
         open_url(f"{url}/readyz", ca_path=ca_path, timeout=5, use_proxy=False)
     except Exception as error:  # noqa: BLE001 - whatever goes wrong is the answer
-        return _told(error) or f"it does not answer: {error}"
+        return _told(error) or f"no response: {error}"
     return ""
 
 
 def _told(error: Exception) -> str:
     """Return the reason in an answer that says no."""
     try:
-        return "it says: " + json.loads(error.read())["reason"]  # type: ignore[attr-defined]
+        return "status: " + json.loads(error.read())["reason"]  # type: ignore[attr-defined]
     except (AttributeError, ValueError, KeyError, TypeError):
         return ""
 
@@ -97,7 +97,7 @@ def _fail(module: AnsibleModule, why: str) -> None:
     command = ["journalctl", f"--unit={module.params['unit']}", f"--lines={LINES}", "--output=cat"]
     _, log, _ = module.run_command([*command, "--no-pager"])
     module.fail_json(
-        f"The node does not take part: {why}. Its last lines:\n{log}", log=log.splitlines()
+        f"The node is not ready: {why}. End of the daemon log:\n{log}", log=log.splitlines()
     )
 
 

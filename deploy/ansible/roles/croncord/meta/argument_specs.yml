@@ -3,34 +3,34 @@ argument_specs:
   main:
     short_description: Installs, configures and starts CronCord on this host
     options:
-      croncord_package: {type: str, description: "A .deb or .rpm, by path or address, or the name of a package"}
-      croncord_wheel: {type: str, description: "Path of the wheel on the control machine"}
-      croncord_wheelhouse: {type: str, description: "Directory of wheels on the control machine"}
-      croncord_version: {type: str, description: "Version to fetch from an index"}
-      croncord_release: {type: str, description: "A release that is on the hosts already"}
-      croncord_hold_level: {type: str, description: "Whether the way back to the older release is kept"}
-      croncord_keep_releases: {type: int, description: "Releases that stay on a host"}
-      croncord_listen: {type: str, description: "Address that the node listens on"}
-      croncord_http_port: {type: int, description: "Port of pages and API"}
-      croncord_raft_port: {type: int, description: "Port of the consensus between nodes"}
-      croncord_public_url: {type: str, description: "Where people reach the cluster"}
-      croncord_trusted_proxies: {type: list, elements: str, description: "Proxies that say who asks"}
-      croncord_labels: {type: dict, description: "Labels of this host"}
-      croncord_role: {type: str, choices: [auto, voter, observer, worker], description: "Part in the cluster"}
-      croncord_node_role: {type: str, choices: [auto, voter, observer, worker], description: "The same"}
-      croncord_max_runs: {type: int, description: "Runs at once on this host; 0 is no limit"}
+      croncord_package: {type: str, description: "Path or URL of a .deb or .rpm file, or a package name"}
+      croncord_wheel: {type: str, description: "Path of the wheel on the control node"}
+      croncord_wheelhouse: {type: str, description: "Directory of wheels on the control node"}
+      croncord_version: {type: str, description: "Version to install from a package index"}
+      croncord_release: {type: str, description: "Installed release to roll back to"}
+      croncord_hold_level: {type: str, description: "Whether to hold the cluster feature level to allow a rollback"}
+      croncord_keep_releases: {type: int, description: "Number of releases to retain on a host"}
+      croncord_listen: {type: str, description: "IP address that the node listens on"}
+      croncord_http_port: {type: int, description: "Port of the web UI and the HTTP API"}
+      croncord_raft_port: {type: int, description: "Port for Raft traffic between nodes"}
+      croncord_public_url: {type: str, description: "URL at which users reach the cluster"}
+      croncord_trusted_proxies: {type: list, elements: str, description: "Reverse proxies whose forwarding headers are trusted"}
+      croncord_labels: {type: dict, description: "Node labels that jobs can target"}
+      croncord_role: {type: str, choices: [auto, voter, observer, worker], description: "Role of the node in the cluster"}
+      croncord_node_role: {type: str, choices: [auto, voter, observer, worker], description: "Older name of croncord_role"}
+      croncord_max_runs: {type: int, description: "Maximum number of concurrent runs on this host; 0 means no limit"}
       croncord_log_level: {type: str, choices: [debug, info, warning, error], description: "Log level"}
       croncord_log_format: {type: str, choices: [text, json], description: "Log format"}
-      croncord_oidc: {type: dict, description: "Settings of the OpenID Connect provider, without oidc_"}
-      croncord_oidc_client_secret: {type: str, description: "The secret that the provider gave this cluster"}
-      croncord_tls: {type: bool, description: "Whether pages, API and hosts speak TLS"}
-      croncord_tls_mode: {type: str, choices: [require, allow], description: "Allow while a cluster moves to TLS"}
-      croncord_tls_dir: {type: path, description: "Where the authority lies on the control machine"}
-      croncord_tls_ca_cert: {type: str, description: "Certificate of an authority from a vault"}
-      croncord_tls_ca_key: {type: str, description: "Key of an authority from a vault"}
-      croncord_tls_hosts: {type: list, elements: str, description: "Further names of this host"}
-      croncord_tls_days: {type: int, description: "How long a certificate is good"}
-      croncord_tls_renew_days: {type: int, description: "When a certificate is renewed"}
-      croncord_run_as: {type: str, description: "Who the daemon runs as"}
-      croncord_data_dir: {type: path, description: "Where the data lies"}
-      croncord_dropped_capabilities: {type: list, elements: str, description: "Capabilities never held"}
+      croncord_oidc: {type: dict, description: "OpenID Connect settings, without the oidc_ prefix"}
+      croncord_oidc_client_secret: {type: str, description: "OpenID Connect client secret"}
+      croncord_tls: {type: bool, description: "Whether the web UI, the HTTP API and traffic between nodes use TLS"}
+      croncord_tls_mode: {type: str, choices: [require, allow], description: "Use allow while you enable or disable TLS"}
+      croncord_tls_dir: {type: path, description: "Directory of the certificate authority (CA) on the control node"}
+      croncord_tls_ca_cert: {type: str, description: "CA certificate (PEM) from a vault"}
+      croncord_tls_ca_key: {type: str, description: "CA private key (PEM) from a vault"}
+      croncord_tls_hosts: {type: list, elements: str, description: "Additional names for this host's certificate"}
+      croncord_tls_days: {type: int, description: "Validity of a host certificate in days"}
+      croncord_tls_renew_days: {type: int, description: "Renew a certificate that expires within this many days"}
+      croncord_run_as: {type: str, description: "User that the daemon runs as"}
+      croncord_data_dir: {type: path, description: "Data directory"}
+      croncord_dropped_capabilities: {type: list, elements: str, description: "Capabilities removed from the daemon and all jobs"}

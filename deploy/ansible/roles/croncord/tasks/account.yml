@@ -1,5 +1,5 @@
 ---
-- name: Make the system user
+- name: Create the system user
   ansible.builtin.user:
     name: "{{ croncord_account }}"
     comment: CronCord

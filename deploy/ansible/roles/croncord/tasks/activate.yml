@@ -1,5 +1,5 @@
 ---
-# The package restarts a node that runs, and lets its scripts run on.
+# Installing the package restarts a running node. Its scripts keep running.
 - name: Install the package
   ansible.builtin.command:
     argv: "{{ croncord_package_tool.install + [croncord_package_copy if croncord_package_is_file else croncord_package] }}"
@@ -19,7 +19,7 @@
     - croncord_is_packaged
     - croncord_package_is_file
 
-- name: Check that it can start with its settings
+- name: Validate the configuration
   ansible.builtin.command:
     argv:
       - runuser
@@ -33,7 +33,7 @@
       - --check-config
   register: croncord_settings_check
   changed_when: false
-  failed_when: croncord_settings_check.rc not in [0, 2]  # 2: a release that does not know the option
+  failed_when: croncord_settings_check.rc not in [0, 2]  # 2: an older release without this option
   when: not ansible_check_mode
 
 - name: Switch to the release
@@ -41,11 +41,11 @@
     src: "{{ croncord_wanted_home }}"
     dest: "{{ croncord_current }}"
     state: link
-    force: "{{ ansible_check_mode }}"  # before a first roll-out there is nothing to point to
+    force: "{{ ansible_check_mode }}"  # the target does not exist before the first deployment
     owner: root
     group: root
 
-- name: Offer the command line to everybody
+- name: Link the CLI into /usr/local/bin
   ansible.builtin.file:
     src: "{{ croncord_current }}/bin/croncord"
     dest: /usr/local/bin/croncord
@@ -54,11 +54,11 @@
     owner: root
     group: root
 
-- name: See whether the package has restarted it
+- name: Check whether the package restarted the node
   ansible.builtin.include_tasks: state.yml
   when: croncord_is_packaged
 
-# Of a start that fails systemd says no reason. ready.yml comes next, and tells the node's last words.
+# systemd does not report why a start failed. ready.yml runs next and shows the end of the daemon log.
 - name: Start or restart the service
   ansible.builtin.systemd_service:
     name: croncord.service
@@ -67,7 +67,7 @@
     daemon_reload: true
   register: croncord_restarted
   failed_when: croncord_restarted is failed and 'Unable to restart' not in croncord_restarted.msg
-  # A dry run on a new host has not written the unit.
+  # In check mode, the unit does not exist yet on a new host.
   when:
     - croncord_is_stale
     - not ansible_check_mode or croncord_files.results[2].stat.exists

@@ -1,8 +1,8 @@
 ---
-- name: See how it speaks
+- name: Detect whether the node uses TLS
   ansible.builtin.include_tasks: scheme.yml
 
-- name: Ask whether it serves
+- name: Check whether the node is ready
   ansible.builtin.uri:
     url: "{{ croncord_url }}/readyz"
     ca_path: "{{ croncord_trusted }}"
@@ -11,7 +11,7 @@
   failed_when: false
   check_mode: false
 
-- name: Choose the first host that serves
+- name: Choose the first ready host
   ansible.builtin.set_fact:
     croncord_backup_host: >-
       {{ ansible_play_hosts | map('extract', hostvars)
@@ -20,32 +20,32 @@
     croncord_backup_path: >-
       {{ croncord_backup_dir }}/croncord-{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}.backup
 
-- name: Check that there is one
+- name: Check that at least one host is ready
   ansible.builtin.assert:
     that: croncord_backup_host | length > 0
-    fail_msg: No host serves, so there is no majority and nothing to copy consistently.
+    fail_msg: No host is ready. A consistent backup needs a cluster with a quorum.
     quiet: true
   run_once: true
 
-- name: Take it there
+- name: Back up the cluster from the chosen host
   when:
     - inventory_hostname == croncord_backup_host
     - not ansible_check_mode
   block:
-    - name: Make a place for it
-      # Of who signs in, not of root: what only root can read is fetched through memory as a whole.
+    - name: Create a temporary directory
+      # Owned by the SSH user: Ansible loads a file that only root can read fully into memory to fetch it.
       become: false
       ansible.builtin.tempfile:
         state: directory
         prefix: croncord-
       register: croncord_backup_place
 
-    - name: Look whose place it is
+    - name: Look up the owner of the temporary directory
       ansible.builtin.stat:
         path: "{{ croncord_backup_place.path }}"
       register: croncord_backup_place_look
 
-    - name: Take the backup
+    - name: Create the backup
       ansible.builtin.command:
         argv: >-
           {{ [croncord_current ~ '/bin/croncord', 'cluster', 'backup',
@@ -59,31 +59,31 @@
       register: croncord_backup_taken
       changed_when: true
 
-    - name: Hand it to who signed in
+    - name: Make the SSH user the owner of the backup
       ansible.builtin.file:
         path: "{{ croncord_backup_place.path }}/backup"
         owner: "{{ croncord_backup_place_look.stat.pw_name }}"
         mode: "0600"
 
-    - name: Fetch it
+    - name: Download the backup to the control node
       become: false
       ansible.builtin.fetch:
         src: "{{ croncord_backup_place.path }}/backup"
         dest: "{{ croncord_backup_path }}"
         flat: true
 
-    - name: Let only its owner read it
+    - name: Make the backup readable only by its owner
       become: false
       delegate_to: localhost
       ansible.builtin.file:
         path: "{{ croncord_backup_path }}"
         mode: "0600"
 
-    - name: Say where it is and what is in it
+    - name: Show the location and contents of the backup
       ansible.builtin.debug:
         msg: "{{ [croncord_backup_path] + croncord_backup_taken.stdout_lines[1:] }}"
   always:
-    - name: Remove it from the host
+    - name: Remove the temporary directory from the host
       ansible.builtin.file:
         path: "{{ croncord_backup_place.path }}"
         state: absent

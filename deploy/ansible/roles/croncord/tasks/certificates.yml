@@ -1,7 +1,8 @@
 ---
-# One authority, kept on the control machine or in a vault; one pair per host, made there and kept on
-# the host. Nothing is made anew as long as it fits and does not end within croncord_tls_renew_days.
-- name: Read what the host has
+# The cluster has one CA, stored on the control node or in a vault. Each host's key and certificate are generated
+# on the control node and stored on the host. They are replaced only when the certificate no longer matches the
+# host or expires within croncord_tls_renew_days.
+- name: Read the host's current certificates
   ansible.builtin.slurp:
     src: "{{ item }}"
   loop:
@@ -10,7 +11,7 @@
   register: croncord_present_tls_files
   failed_when: false
 
-- name: Look for the authority on the control machine
+- name: Look for the CA on the control node
   ansible.builtin.stat:
     path: "{{ croncord_tls_path }}/ca.pem"
     get_checksum: false
@@ -22,20 +23,20 @@
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
 
-# A second authority would lock out every host that the first one vouched for.
-- name: Check that a first authority is made for a first roll-out
+# A new CA would lock out every host whose certificate the first CA signed.
+- name: Check that a new CA would not replace an existing one
   ansible.builtin.assert:
     that: croncord_present_tls_files.results[0].content is not defined
     fail_msg: >-
-      {{ inventory_hostname }} has certificates, and their authority is not in {{ croncord_tls_path }}.
-      Bring ca.pem and ca.key from the control machine that made them, or give croncord_tls_ca_cert and
+      {{ inventory_hostname }} already has certificates, but their CA is not in {{ croncord_tls_path }}.
+      Copy ca.pem and ca.key from the control node that created them, or set croncord_tls_ca_cert and
       croncord_tls_ca_key.
     quiet: true
   when:
     - not croncord_tls_ca_cert
     - not croncord_authority_look.stat.exists
 
-- name: Provide the authority
+- name: Load or create the CA
   croncord_authority:
     path: "{{ croncord_tls_path }}"
   register: croncord_authority
@@ -47,13 +48,13 @@
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
   when: not croncord_tls_ca_cert
 
-- name: Choose the authority
+- name: Choose the CA
   ansible.builtin.set_fact:
     croncord_chosen_ca_cert: "{{ croncord_tls_ca_cert or croncord_authority.cert }}"
     croncord_chosen_ca_key: "{{ croncord_tls_ca_key or croncord_authority.key }}"
   no_log: true
 
-- name: Make what the host lacks
+- name: Issue a certificate if the host needs one
   croncord_certificate:
     authority_cert: "{{ croncord_chosen_ca_cert }}"
     authority_key: "{{ croncord_chosen_ca_key }}"
@@ -68,20 +69,20 @@
   no_log: true
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
-  # A dry run has not made the authority.
+  # Check mode does not create the CA.
   when: croncord_chosen_ca_cert | length > 0
 
-- name: Write the authority's certificate
+- name: Write the CA certificate
   ansible.builtin.copy:
     content: "{{ croncord_chosen_ca_cert | trim }}\n"
     dest: "{{ croncord_ca_file }}"
     owner: root
     group: root
     mode: "0644"
-  notify: Have it read its certificates again
+  notify: Reload the certificates
   when: croncord_chosen_ca_cert | length > 0
 
-- name: Write the key and the certificate
+- name: Write the host's key and certificate
   ansible.builtin.copy:
     content: "{{ item.content }}"
     dest: "{{ item.path }}"
@@ -95,5 +96,5 @@
     label: "{{ item.path }}"
   diff: false
   no_log: true
-  notify: Have it read its certificates again
+  notify: Reload the certificates
   when: croncord_certificate.cert | default('') | length > 0

@@ -1,29 +1,29 @@
 ---
-- name: Look at the data directory
+- name: Inspect the data directory
   ansible.builtin.stat:
     path: "{{ croncord_data_dir }}"
     get_checksum: false
     get_mime: false
   register: croncord_data_look
 
-- name: Check that the data belongs to whom it will run as
+- name: Check that the service user owns the data directory
   ansible.builtin.assert:
     that: croncord_data_look.stat.pw_name | default('') == croncord_owner
     fail_msg: >-
-      {{ croncord_data_dir }} belongs to {{ croncord_data_look.stat.pw_name | default('nobody known') }},
-      and croncord_run_as is {{ croncord_owner }}. Stop croncord and change the owner of everything
-      in it, or put croncord_run_as back.
+      {{ croncord_data_dir }} is owned by {{ croncord_data_look.stat.pw_name | default('an unknown user') }},
+      but croncord_run_as is {{ croncord_owner }}. Stop croncord and change the owner of the directory and its
+      contents, or restore the previous value of croncord_run_as.
     quiet: true
   when: croncord_data_look.stat.exists
 
-- name: Make the data directory
+- name: Create the data directory
   ansible.builtin.file:
     path: "{{ croncord_data_dir }}"
     state: directory
     owner: "{{ croncord_owner }}"
     mode: "0700"
 
-- name: Write the secret of the OpenID Connect client
+- name: Write the OpenID Connect client secret
   ansible.builtin.copy:
     content: "{{ croncord_oidc_client_secret }}\n"
     dest: "{{ croncord_oidc_secret_file }}"
@@ -35,7 +35,7 @@
   no_log: true
   when: croncord_oidc_client_secret | length > 0 and not croncord_is_worker
 
-- name: Write the settings
+- name: Write the configuration file
   ansible.builtin.template:
     src: croncord.toml.j2
     dest: "{{ croncord_config_file }}"
@@ -44,25 +44,25 @@
     mode: "0640"
   register: croncord_config_written
 
-- name: Remove a second secret that the settings name no more
+- name: Remove the second cluster secret when it is no longer configured
   ansible.builtin.file:
     path: "{{ croncord_accept_secret_file }}"
     state: absent
   when: croncord_accept_secret | length == 0
 
-- name: Remove what a former member knows and a worker need not
+- name: Remove the admin token and the OpenID Connect client secret from workers
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent
   loop: ["{{ croncord_token_file }}", "{{ croncord_oidc_secret_file }}"]
   when: croncord_is_worker
 
-# The founder of a new cluster is asked by the others; site.yml writes its file when it serves.
-- name: Write whom it asks to be let into the cluster
+# The first node of a new cluster has no cluster to join yet. site.yml writes its file once it is ready.
+- name: Write the join addresses
   ansible.builtin.include_tasks: join.yml
   when: inventory_hostname != croncord_roster.founder
 
-- name: Write the unit
+- name: Write the systemd unit
   ansible.builtin.template:
     src: croncord.service.j2
     dest: "{{ croncord_unit_file }}"

@@ -1,16 +1,16 @@
 ---
-- name: Ask the leader to hand over
+- name: Transfer leadership to another node
   ansible.builtin.uri:
     url: "{{ croncord_url }}/api/v1/cluster/transfer-leader"
     ca_path: "{{ croncord_trusted }}"
     method: POST
     headers:
       Authorization: "Bearer {{ croncord_own_token.content | b64decode | trim }}"
-    status_code: [200, 202, 204, 409]  # 409: it has lost leadership meanwhile, which is as good
+    status_code: [200, 202, 204, 409]  # 409: the node is no longer the leader
     timeout: 30
   no_log: true
 
-- name: Wait until another leads
+- name: Wait until another node is the leader
   ansible.builtin.uri:
     url: "{{ croncord_url }}/api/v1/cluster?stale=allow"
     ca_path: "{{ croncord_trusted }}"

@@ -1,5 +1,5 @@
 ---
-- name: Make room for the release
+- name: Create the installation directories
   ansible.builtin.file:
     path: "{{ item }}"
     state: directory
@@ -10,7 +10,7 @@
     - "{{ croncord_install_dir }}"
     - "{{ croncord_install_dir }}/wheels"
 
-- name: Remove what an interrupted installation left
+- name: Remove the files of an interrupted installation
   ansible.builtin.file:
     path: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"
     state: absent
@@ -26,7 +26,7 @@
     - croncord_wheel | length > 0
     - not ansible_check_mode
 
-- name: Copy the wheel house
+- name: Copy the wheelhouse
   ansible.builtin.copy:
     src: "{{ croncord_wheelhouse | expanduser | realpath }}/"
     dest: "{{ croncord_install_dir }}/wheels/house/"
@@ -38,12 +38,12 @@
     - croncord_wheelhouse | length > 0
     - not ansible_check_mode
 
-- name: Make the virtual environment
+- name: Create the virtual environment
   ansible.builtin.command:
     argv: ["{{ croncord_python }}", -m, venv, "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"]
     creates: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/python"
 
-- name: Install the packages
+- name: Install the Python packages
   ansible.builtin.command:
     argv: "{{ croncord_pip + croncord_pip_source + [croncord_pip_what] }}"
     creates: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/croncord"
@@ -63,7 +63,7 @@
       {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) if croncord_wheel
          else 'croncord==' ~ croncord_version }}
 
-- name: Try the program
+- name: Check that the croncord command runs
   ansible.builtin.command:
     argv: ["{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/croncord", --help]
   changed_when: false

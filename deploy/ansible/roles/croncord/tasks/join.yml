@@ -1,6 +1,6 @@
 ---
-# Only an empty disk needs it, so nothing is restarted when it changes.
-- name: Write whom it asks to be let into the cluster
+# Only a node with an empty data directory uses this file, so a change does not cause a restart.
+- name: Write the join addresses
   ansible.builtin.template:
     src: join.env.j2
     dest: "{{ croncord_join_file }}"

@@ -1,13 +1,13 @@
 ---
 # Sets croncord_leads: whether this host is the leader.
-- name: Read the host's own token
+- name: Read the node's local admin token
   ansible.builtin.slurp:
     src: "{{ croncord_data_dir }}/admin.token"
   register: croncord_own_token
   no_log: true
   failed_when: false
 
-- name: Ask who leads
+- name: Query the current leader
   ansible.builtin.uri:
     url: "{{ croncord_url }}/api/v1/cluster?stale=allow"
     ca_path: "{{ croncord_trusted }}"
@@ -19,6 +19,6 @@
   check_mode: false
   no_log: true
 
-- name: Note whether it leads
+- name: Record whether this node is the leader
   ansible.builtin.set_fact:
     croncord_leads: "{{ (croncord_cluster.json | default({})).leader | default('', true) == croncord_name }}"

@@ -1,5 +1,5 @@
 ---
-- name: Ask the hosts that stay whether they serve
+- name: Check whether the remaining members are ready
   ansible.builtin.uri:
     url: "{{ croncord_urls[item] | regex_replace('^https?', croncord_scheme) }}/readyz"
     ca_path: "{{ croncord_trusted }}"
@@ -9,17 +9,17 @@
   failed_when: false
   check_mode: false
 
-- name: Check that somebody can take it out
+- name: Check that at least one remaining member is ready
   ansible.builtin.assert:
     that: croncord_staying.results | selectattr('status', 'equalto', 200) | length > 0
     fail_msg: >-
-      None of the hosts that stay serves, so {{ inventory_hostname }} cannot leave the cluster. Bring them back
-      first, or remove all of them, or give croncord_force=true, and later say `croncord node remove
-      {{ croncord_name }}`.
+      Cannot remove {{ inventory_hostname }} from the cluster because none of the remaining members is ready.
+      Start them first, or remove all hosts. Alternatively, set croncord_force=true and run `croncord node remove
+      {{ croncord_name }}` later.
     quiet: true
   when: not croncord_force | bool
 
-- name: Leave through one that serves
+- name: Remove the node through a ready member
   when:
     - croncord_staying.results | selectattr('status', 'equalto', 200) | length > 0
     - not ansible_check_mode
@@ -29,32 +29,33 @@
   vars:
     croncord_node: ["{{ croncord_current }}/bin/croncord", node]
   block:
-    - name: Give it no more runs
+    - name: Drain the node
       ansible.builtin.command:
         argv: "{{ croncord_node + ['drain', croncord_name] }}"
       register: croncord_drained
       changed_when: croncord_drained.rc == 0
-      failed_when: croncord_drained.rc not in [0, 5]  # 5: it is no member
+      failed_when: croncord_drained.rc not in [0, 5]  # 5: the node is not in the cluster
 
-    - name: Take it out when its runs have ended
+    - name: Remove the node when its active runs have finished
       ansible.builtin.command:
         argv: "{{ croncord_node + ['remove', croncord_name] + (['--force'] if croncord_force | bool else []) }}"
       throttle: 1
       register: croncord_left
-      until: "'runs in hand' not in croncord_left.stderr"
+      # Older releases print "runs in hand", newer ones "active run" or "active runs".
+      until: croncord_left.stderr is not search('runs in hand|active run')
       retries: "{{ croncord_drain_seconds | int // 5 }}"
       delay: 5
       changed_when: true
       when: croncord_drained.rc == 0
   rescue:
-    - name: Give it runs again
+    - name: Undrain the node
       ansible.builtin.command:
         argv: "{{ croncord_node + ['undrain', croncord_name] }}"
       changed_when: true
       failed_when: false
 
-    - name: Say why it stays
+    - name: Report why the node was not removed
       ansible.builtin.fail:
         msg: >-
-          {{ inventory_hostname }} stays in the cluster: {{ croncord_left.stderr | default(croncord_drained.stderr) }}
-          With croncord_force=true its runs are given up.
+          {{ inventory_hostname }} was not removed from the cluster: {{ croncord_left.stderr | default(croncord_drained.stderr) }}
+          Set croncord_force=true to remove the node and abandon its active runs.

@@ -1,10 +1,10 @@
 ---
-# While the level is held, all hosts can go back to the older release. That one does not know levels, so
-# the first host that runs the newer one holds it.
-- name: Ask the cluster for its level
+# While the cluster feature level is held, all hosts can roll back to the older release. The older release may not
+# support feature levels, so the hold is set through the first upgraded host.
+- name: Query the cluster feature level
   ansible.builtin.include_tasks: leader.yml
 
-- name: Hold the level, or let it rise
+- name: Hold or release the cluster feature level
   ansible.builtin.uri:
     url: "{{ croncord_url }}/api/v1/cluster/{{ 'hold-level' if croncord_hold_level | bool else 'release-level' }}"
     ca_path: "{{ croncord_trusted }}"

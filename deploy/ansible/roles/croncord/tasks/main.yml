@@ -1,38 +1,38 @@
 ---
-- name: Ask the running cluster who belongs to it
+- name: Compare the inventory with the cluster
   ansible.builtin.include_tasks: members.yml
   when: croncord_roster is not defined
 
-- name: Leave a host that was removed as it is
+- name: Skip hosts that were removed from the cluster
   ansible.builtin.meta: end_host
   when: inventory_hostname in croncord_roster.removed
 
-- name: Check the settings and the host
+- name: Check the variables and the host
   ansible.builtin.include_tasks: check.yml
 
-- name: Provide the account
+- name: Set up the service user
   ansible.builtin.include_tasks: account.yml
   when: croncord_account != 'root'
 
-- name: Provide the release
+- name: Prepare the release
   ansible.builtin.include_tasks: release.yml
 
-- name: Provide the cluster secret and the first admin token
+- name: Set up the cluster secret and the first admin token
   ansible.builtin.include_tasks: secrets.yml
 
-- name: Provide the certificates
+- name: Set up the TLS certificates
   ansible.builtin.include_tasks: certificates.yml
   when: croncord_tls | bool
 
 - name: Write the configuration
   ansible.builtin.include_tasks: configure.yml
 
-- name: See what runs
+- name: Check whether the node is ready and up to date
   ansible.builtin.include_tasks: state.yml
 
-# A host that serves is restarted by rolling.yml, one at a time. One that does not, or not yet, can
-# only gain; and a new cluster has no majority before most of its hosts have started. Workers come later.
-- name: Start what does not serve
+# rolling.yml restarts ready members one at a time. Members that are not ready are started here, all at once: this
+# cannot cause downtime, and a new cluster has no quorum until most of its members run. Workers are started later.
+- name: Start members that are not ready
   ansible.builtin.include_tasks: activate.yml
   when:
     - croncord_is_stale

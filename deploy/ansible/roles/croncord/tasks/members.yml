@@ -1,18 +1,18 @@
 ---
-# Asks the running cluster who belongs to it, and sets croncord_roster (filter_plugins/croncord_roster.py
-# tells what is in it): the inventory of the first day says little about the cluster of today.
+# Queries the running cluster for its members and sets croncord_roster (see filter_plugins/croncord_roster.py).
+# The membership may have changed since the inventory was written.
 
-# Each looks at the variables of all hosts. Were it done for every host, some hundred would take minutes.
+# Both expressions read the variables of all hosts. Evaluating them per host would take minutes for a few hundred.
 - name: Read the inventory once for all hosts
   ansible.builtin.set_fact:
     croncord_workers: "{{ croncord_workers }}"
     croncord_names: "{{ croncord_names }}"
   run_once: true
 
-- name: See how it speaks
+- name: Detect whether the node uses TLS
   ansible.builtin.include_tasks: scheme.yml
 
-- name: Look whether the host has been in a cluster
+- name: Check whether the host has been in a cluster
   ansible.builtin.stat:
     path: "{{ croncord_data_dir }}/{{ item }}"
     get_checksum: false
@@ -20,16 +20,16 @@
   loop: [raft/journal, removed.json]
   register: croncord_traces
 
-- name: Read what its disk knows of the cluster
+- name: Read the cluster information in the data directory
   ansible.builtin.slurp:
     src: "{{ croncord_data_dir }}/cluster.json"
   register: croncord_record
   failed_when: false
 
-- name: Ask the cluster
+- name: Query the cluster status
   ansible.builtin.include_tasks: leader.yml
 
-- name: Note what was seen
+- name: Record the host's membership
   ansible.builtin.set_fact:
     croncord_seen:
       host: "{{ inventory_hostname }}"
@@ -47,23 +47,23 @@
       {{ ansible_play_hosts | map('extract', hostvars, 'croncord_seen') | list
          | croncord_roster(croncord_names, croncord_workers) }}
 
-- name: Name the hosts that were removed from the cluster
+- name: Report hosts that were removed from the cluster
   ansible.builtin.debug:
     msg: >-
-      {{ inventory_hostname }} was removed from the cluster, so it is left as it is. Take it out of the
-      inventory. To let it join again, with an empty disk, run remove.yml for it, then site.yml.
+      {{ inventory_hostname }} was removed from the cluster, so it is skipped. Remove it from the
+      inventory. To let it rejoin with an empty data directory, run remove.yml for this host, then site.yml.
   when: inventory_hostname in croncord_roster.removed
 
-- name: Name the members that are not in the inventory
+- name: Report members that are not in the inventory
   ansible.builtin.debug:
     msg: >-
-      Members of the cluster that are not in the inventory stay as they are:
-      {{ croncord_roster.elsewhere | join(', ') }}. Bring them to the same release by hand, or take them
-      out of the cluster (croncord node remove NAME).
+      These cluster members are not in the inventory and are not changed:
+      {{ croncord_roster.elsewhere | join(', ') }}. Upgrade them to the same release manually, or remove them
+      from the cluster with `croncord node remove NAME`.
   run_once: true
   when: croncord_roster.elsewhere | length > 0
 
-- name: Go on with the others
+- name: Group the hosts into members, workers and removed hosts
   ansible.builtin.group_by:
     key: "{{ 'croncord_removed' if croncord_is_out else 'croncord_working' if croncord_is_worker else 'croncord_serving' }}"
     parents: "{{ 'all' if croncord_is_out else 'croncord_taking_part' }}"

@@ -1,30 +1,30 @@
 ---
-# A system has one release of a package at a time, and installing it restarts the node. So it is only brought
-# to the hosts here; activate.yml installs it when it is the host's turn.
-- name: Name the release
+# Only one version of a package can be installed, and installing it restarts the node. These tasks therefore only
+# copy the package to the host. activate.yml installs it during the rolling restart.
+- name: Determine the release name
   ansible.builtin.set_fact:
     croncord_wanted_release: "{{ croncord_package | replace('+', '%2B') | urldecode | basename }}"
 
-- name: Check that a file has its own name
+- name: Check that the package file has its original name
   ansible.builtin.assert:
     that: croncord_wanted_release is match('croncord[-_][0-9]')
     fail_msg: >-
-      {{ croncord_package }} was renamed, and its name tells the version. Give it the name that `make deb` or
-      `make rpm` gave it.
+      {{ croncord_package }} has been renamed, but the role reads the version from the file name. Restore the
+      name that `make deb` or `make rpm` created.
     quiet: true
   when: croncord_package_is_file
 
-- name: Ask the repositories what is new
+- name: Update the package index
   ansible.builtin.command:
     argv: "{{ croncord_package_tool.refresh }}"
   changed_when: false
   check_mode: false
   when: not croncord_package_is_file
 
-- name: Compare it with what is installed
+- name: Compare the requested package with the installed one
   ansible.builtin.include_tasks: package_state.yml
 
-- name: Make room for the package
+- name: Create the installation directory
   ansible.builtin.file:
     path: "{{ croncord_install_dir }}"
     state: directory
@@ -32,13 +32,13 @@
     group: root
     mode: "0755"
 
-- name: Bring the package
+- name: Transfer the package to the host
   when:
     - croncord_package_is_file
     - croncord_package_is_due
     - not ansible_check_mode
   block:
-    - name: Copy it
+    - name: Copy the package
       ansible.builtin.copy:
         src: "{{ croncord_package | expanduser | realpath }}"
         dest: "{{ croncord_package_copy }}"
@@ -47,7 +47,7 @@
         mode: "0644"
       when: croncord_package is not search('://')
 
-    - name: Download it
+    - name: Download the package
       ansible.builtin.get_url:
         url: "{{ croncord_package }}"
         dest: "{{ croncord_package_copy }}"

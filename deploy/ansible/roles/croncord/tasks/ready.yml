@@ -1,5 +1,5 @@
 ---
-- name: Wait until it is a caught-up member of a cluster with a leader, or a worker that is connected to one
+- name: Wait until the member has caught up with the leader, or the worker is connected
   croncord_ready:
     url: "{{ omit if croncord_is_worker else croncord_url }}"
     ca_path: "{{ croncord_trusted }}"

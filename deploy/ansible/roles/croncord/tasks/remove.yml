@@ -1,14 +1,14 @@
 ---
-- name: See how it speaks
+- name: Detect whether the node uses TLS
   ansible.builtin.include_tasks: scheme.yml
 
-# Who is removed for good leaves the cluster first, so that the others need no majority with it. Where all
-# hosts are removed there is nobody to leave, and their data is that of a cluster that can be started again.
-- name: Take it out of the cluster
+# A node leaves the cluster first, so that it no longer counts toward the quorum. When all members are removed,
+# this step is skipped, and the cluster can later be started again from their data.
+- name: Remove the node from the cluster
   ansible.builtin.include_tasks: leave.yml
   when: croncord_members | difference(ansible_play_hosts_all) | length > 0
 
-- name: Look for the unit
+- name: Look for the systemd unit
   ansible.builtin.stat:
     path: "{{ croncord_unit_file }}"
     get_checksum: false
@@ -22,8 +22,8 @@
     enabled: false
   when: croncord_unit_look.stat.exists
 
-# With the disk of a member that has left it could never come back.
-- name: Put the data aside
+# A node that has left the cluster cannot rejoin with its old data directory.
+- name: Move the data directory aside
   ansible.builtin.command:
     argv: [mv, "{{ croncord_data_dir }}", "{{ croncord_aside }}"]
     creates: "{{ croncord_aside }}"
@@ -34,7 +34,7 @@
     - croncord_drained.rc is defined
     - not croncord_remove_data | bool
 
-- name: Look for a package
+- name: Look for an installed package
   ansible.builtin.stat:
     path: /usr/lib/croncord
     get_checksum: false
@@ -44,11 +44,11 @@
 - name: Remove the package
   when: croncord_home_look.stat.exists
   block:
-    - name: See how packages are removed here
+    - name: Detect the package manager
       ansible.builtin.setup:
         gather_subset: ["!all", "!min", pkg_mgr]
 
-    - name: Remove it
+    - name: Uninstall the package
       ansible.builtin.command:
         argv: "{{ croncord_package_tool.remove_all if croncord_remove_data | bool else croncord_package_tool.remove }}"
       environment:
@@ -56,7 +56,7 @@
       changed_when: true
       when: not ansible_check_mode
 
-- name: Remove the program
+- name: Remove the program files and the systemd unit
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent
@@ -65,7 +65,7 @@
     - /usr/local/bin/croncord
     - "{{ croncord_install_dir }}"
 
-- name: Let systemd forget the unit
+- name: Reload systemd
   ansible.builtin.systemd_service:
     daemon_reload: true
   when: croncord_unit_look.stat.exists

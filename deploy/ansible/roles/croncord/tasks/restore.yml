@@ -1,41 +1,41 @@
 ---
-- name: Check that the whole cluster is in this run
+- name: Check that the play includes every host of the cluster
   ansible.builtin.assert:
     that: croncord_hosts | difference(ansible_play_hosts_all) | length == 0
     fail_msg: >-
-      A restore makes a new cluster of all hosts; {{ croncord_hosts | difference(ansible_play_hosts_all)
-      | join(', ') }} would go on with the old one. Run it without --limit.
+      A restore must include every host, but these hosts would continue to run the old cluster:
+      {{ croncord_hosts | difference(ansible_play_hosts_all) | join(', ') }}. Run the playbook without --limit.
     quiet: true
   run_once: true
 
-- name: Set the time, the same on all hosts
+- name: Choose the first member and one timestamp for all hosts
   ansible.builtin.set_fact:
     croncord_first: "{{ croncord_members | first }}"
     croncord_moment: "{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}"
   run_once: true
 
-- name: Set where the old data goes
+- name: Choose the directory for the old data
   ansible.builtin.set_fact:
     croncord_aside: "{{ croncord_data_dir }}.before-{{ croncord_moment }}"
 
-- name: Bring the backup to the first host
+- name: Upload the backup to the first host
   when: inventory_hostname == croncord_first
   block:
-    - name: Make a place for it
+    - name: Create a temporary directory
       ansible.builtin.tempfile:
         state: directory
         prefix: croncord-
       register: croncord_restore_place
       check_mode: false
 
-    - name: Open the place for the service's user
+    - name: Make the service user the owner of the temporary directory
       ansible.builtin.file:
         path: "{{ croncord_restore_place.path }}"
         state: directory
         owner: "{{ croncord_owner }}"
         mode: "0700"
 
-    - name: Copy it
+    - name: Copy the backup
       ansible.builtin.copy:
         src: "{{ croncord_restore }}"
         dest: "{{ croncord_restore_place.path }}/backup"
@@ -43,7 +43,7 @@
         mode: "0600"
       check_mode: false
 
-    - name: Check it before anything is touched
+    - name: Verify the backup before changing anything
       ansible.builtin.command:
         argv:
           - "{{ croncord_current }}/bin/croncord"
@@ -54,24 +54,24 @@
       changed_when: false
       check_mode: false
 
-- name: Stop the old cluster, all of it
+- name: Stop every node of the old cluster
   ansible.builtin.systemd_service:
     name: croncord.service
     state: stopped
 
-- name: Put the old data aside and make room
+- name: Move the old data directory aside
   ansible.builtin.command:
     argv: [mv, "{{ croncord_data_dir }}", "{{ croncord_aside }}"]
     creates: "{{ croncord_aside }}"
 
-- name: Make an empty data directory
+- name: Create an empty data directory
   ansible.builtin.file:
     path: "{{ croncord_data_dir }}"
     state: directory
     owner: "{{ croncord_owner }}"
     mode: "0700"
 
-- name: Make the first host from the backup
+- name: Restore the backup on the first host
   ansible.builtin.command:
     argv: >-
       {{ [croncord_current ~ '/bin/croncord', 'cluster', 'restore',
@@ -89,20 +89,20 @@
     state: started
   when: inventory_hostname == croncord_first
 
-- name: See how it speaks
+- name: Detect whether the node uses TLS
   ansible.builtin.include_tasks: scheme.yml
 
-- name: Wait until it leads
+- name: Wait until the first host is the leader
   ansible.builtin.include_tasks: ready.yml
   when: inventory_hostname == croncord_first
 
-- name: Start the others, with nothing on their disks
+- name: Start the other hosts with empty data directories
   ansible.builtin.systemd_service:
     name: croncord.service
     state: started
   when: inventory_hostname != croncord_first
 
-- name: Wait until all take part
+- name: Wait until all nodes are ready
   ansible.builtin.include_tasks: ready.yml
 
 - name: Remove the copy of the backup
@@ -111,7 +111,7 @@
     state: absent
   when: croncord_restore_place.path is defined
 
-- name: Say what was restored, and where the old data is
+- name: Show the result of the restore and the location of the old data
   ansible.builtin.debug:
-    msg: "{{ croncord_restored.stdout_lines | default([]) + ['The old data: ' ~ croncord_aside] }}"
+    msg: "{{ croncord_restored.stdout_lines | default([]) + ['The old data was moved to ' ~ croncord_aside] }}"
   when: inventory_hostname == croncord_first

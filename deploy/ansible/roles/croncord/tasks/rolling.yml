@@ -1,19 +1,19 @@
 ---
-# One host's turn in a rolling restart. Use it with `serial: 1`, the leader last.
-- name: See what runs
+# Restarts one host during a rolling restart. Use it with `serial: 1` and the leader last.
+- name: Check whether the node is ready and up to date
   ansible.builtin.include_tasks: state.yml
 
-- name: Restart it without a gap
+- name: Restart the node without downtime
   when:
     - croncord_is_stale
   vars:
     croncord_voters: >-
       {{ (croncord_cluster.json | default({})).nodes | default([]) | rejectattr('role', 'in', ['observer', 'worker']) | list }}
   block:
-    - name: Ask the cluster
+    - name: Query the cluster status
       ansible.builtin.include_tasks: leader.yml
 
-    - name: Ask the other voters whether they serve
+    - name: Check whether the other voters are ready
       ansible.builtin.uri:
         url: "{{ item | regex_replace('^https?', croncord_scheme) }}/readyz"
         ca_path: "{{ croncord_trusted }}"
@@ -23,14 +23,13 @@
       failed_when: false
       check_mode: false
 
-    - name: Check that the others keep the cluster going meanwhile
+    - name: Check that the cluster has a quorum without this node
       ansible.builtin.assert:
         that: croncord_others.results | selectattr('status', 'equalto', 200) | length >= croncord_cluster.json.majority
         fail_msg: >-
-          Without {{ inventory_hostname }} the cluster would have no majority: of the other voters
-          only {{ croncord_others.results | selectattr('status', 'equalto', 200) | length }} serve,
-          and {{ croncord_cluster.json.majority }} are needed. Bring them back first, or give
-          croncord_force=true.
+          Restarting {{ inventory_hostname }} would leave the cluster without a quorum (other voters ready:
+          {{ croncord_others.results | selectattr('status', 'equalto', 200) | length }}, required:
+          {{ croncord_cluster.json.majority }}). Start the missing voters first, or set croncord_force=true.
         quiet: true
       when:
         - croncord_is_ready
@@ -38,22 +37,22 @@
         - croncord_name in croncord_voters | map(attribute='name')
         - not croncord_force | bool
 
-    - name: Hand leadership over
+    - name: Transfer leadership
       ansible.builtin.include_tasks: hand_over.yml
       when:
         - croncord_leads
         - croncord_voters | length > 1
         - not ansible_check_mode
 
-    - name: Restart it
+    - name: Restart the node
       ansible.builtin.include_tasks: activate.yml
 
-    - name: Wait for it
+    - name: Wait until the node is ready
       ansible.builtin.include_tasks: ready.yml
 
-- name: Set whether the level may rise
+- name: Apply croncord_hold_level
   ansible.builtin.include_tasks: level.yml
   when: croncord_hold_level | string | length > 0
 
-- name: Tidy up old releases
+- name: Remove old releases
   ansible.builtin.include_tasks: tidy.yml

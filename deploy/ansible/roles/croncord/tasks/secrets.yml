@@ -1,5 +1,5 @@
 ---
-- name: Read what the host has
+- name: Read the host's current secrets
   ansible.builtin.slurp:
     src: "{{ item }}"
   loop:
@@ -10,49 +10,49 @@
   failed_when: false
   no_log: true
 
-- name: Note what the host has
+- name: Record the host's current secrets
   ansible.builtin.set_fact:
     croncord_own_secret: "{{ croncord_present.results[0].content | default('') | b64decode | trim }}"
     croncord_own_bootstrap: "{{ croncord_present.results[1].content | default('') | b64decode | trim }}"
     croncord_own_accepted: "{{ croncord_present.results[2].content | default('') | b64decode | trim }}"
   no_log: true
 
-- name: Collect what the hosts have
+- name: Collect the secrets of all hosts
   ansible.builtin.set_fact:
     croncord_known_secrets: "{{ ansible_play_hosts | map('extract', hostvars, 'croncord_own_secret') | select | unique }}"
     croncord_known_tokens: "{{ ansible_play_hosts | map('extract', hostvars, 'croncord_own_bootstrap') | select | unique }}"
   no_log: true
 
-- name: Check that it is clear which secret is wanted
+- name: Check that the cluster secret is unambiguous
   ansible.builtin.assert:
     that: croncord_secret | length > 0 or croncord_known_secrets | length <= 1
     fail_msg: >-
-      The hosts have different cluster secrets, so a change of the secret has stopped half-way. Give
-      croncord_secret and croncord_accept_secret as in the step that was not finished.
+      The hosts have different cluster secrets, so a secret rotation was interrupted. Repeat the unfinished
+      step with the same values of croncord_secret and croncord_accept_secret.
     quiet: true
 
-# Hosts are restarted one by one, so what runs and what is to run must understand each other.
-- name: Check that the secret changes by the steps between
+# Hosts restart one at a time, so restarted nodes and the other nodes must accept each other's secret.
+- name: Check that no step of the secret rotation is skipped
   ansible.builtin.assert:
     that:
       - croncord_wanted_secret in [croncord_own_secret, croncord_own_accepted]
       - croncord_own_secret in [croncord_wanted_secret, croncord_accept_secret]
     fail_msg: >-
-      {{ inventory_hostname }} has another cluster secret than wanted, and its restart would part it
-      from the others. "Changing the cluster secret" in deploy/ansible/README.md has the steps.
+      The cluster secret on {{ inventory_hostname }} differs from the requested one, so a restart would disconnect
+      it from the other nodes. Follow "Rotating the cluster secret" in deploy/ansible/README.md.
     quiet: true
   vars:
     croncord_wanted_secret: "{{ croncord_secret or croncord_known_secrets | first }}"
   when: croncord_own_secret | length > 0
 
-# The one host that is not reached may be the one that knows.
-- name: Check that a first secret is made with every host present
+# A missing host may be the only one that has the existing secret.
+- name: Check that all members are in the play before generating a secret
   ansible.builtin.assert:
     that: croncord_members | difference(ansible_play_hosts) | length == 0
     fail_msg: >-
-      No host of this run has a cluster secret, and not every host takes part (missing:
-      {{ croncord_members | difference(ansible_play_hosts) | join(', ') }}). Run it with all hosts,
-      or give croncord_secret.
+      No host in this play has a cluster secret, and a new one is generated only when all members are present
+      (missing: {{ croncord_members | difference(ansible_play_hosts) | join(', ') }}). Run the playbook on all
+      hosts, or set croncord_secret.
     quiet: true
   when:
     - not croncord_secret
@@ -68,7 +68,7 @@
   run_once: true
   no_log: true
 
-- name: Make the configuration directory
+- name: Create the configuration directory
   ansible.builtin.file:
     path: "{{ croncord_config_dir }}"
     state: directory
@@ -87,7 +87,7 @@
   diff: false
   no_log: true
 
-- name: Write the second secret
+- name: Write the second cluster secret
   ansible.builtin.copy:
     content: "{{ croncord_accept_secret }}\n"
     dest: "{{ croncord_accept_secret_file }}"
@@ -110,7 +110,7 @@
   no_log: true
   when: not croncord_is_worker
 
-- name: Leave the admin token on the control machine
+- name: Save the admin token on the control node
   ansible.builtin.copy:
     content: "{{ croncord_chosen_token }}\n"
     dest: "{{ croncord_token_path | expanduser | realpath }}"

@@ -1,8 +1,8 @@
 ---
-# Sets croncord_is_ready (it serves, or works) and croncord_is_stale (what runs is older than what is written).
-# Comparing times rather than remembering changes means that a run that was cut short is made good
-# by the next one.
-- name: Ask whether it serves
+# Sets croncord_is_ready (a ready member or a connected worker) and croncord_is_stale (the process is older than
+# its files). Because it compares timestamps instead of tracking changes, the next playbook run completes an
+# interrupted one.
+- name: Check whether the node is ready
   ansible.builtin.uri:
     url: "{{ croncord_url }}/readyz"
     ca_path: "{{ croncord_trusted }}"
@@ -13,14 +13,14 @@
   check_mode: false
   when: not croncord_is_worker or croncord_seen.was == 'member'
 
-- name: Ask since when it runs
+- name: Query the state and start time of the service
   ansible.builtin.command:
     argv: [systemctl, show, croncord.service, --timestamp=unix, "--property=ActiveState,ExecMainStartTimestamp,StatusText"]
   register: croncord_service
   changed_when: false
   check_mode: false
 
-- name: Look at what it was started from
+- name: Read the modification times of the service's files
   ansible.builtin.stat:
     path: "{{ item }}"
     get_checksum: false
@@ -34,11 +34,11 @@
     - "{{ croncord_oidc_secret_file }}"
   register: croncord_files
 
-- name: Look at the package
+- name: Compare the requested package with the installed one
   ansible.builtin.include_tasks: package_state.yml
   when: croncord_is_packaged
 
-- name: Decide whether it must be restarted
+- name: Decide whether the node must be restarted
   ansible.builtin.set_fact:
     croncord_is_ready: >-
       {{ croncord_readyz.status | default(0) == 200

@@ -8,7 +8,7 @@
     depth: 2
   register: croncord_releases
 
-- name: Remove the oldest ones
+- name: Remove the oldest releases
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent

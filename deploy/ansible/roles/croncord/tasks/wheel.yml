@@ -1,5 +1,5 @@
 ---
-- name: Look at the wheel
+- name: Compute the checksum of the wheel
   ansible.builtin.stat:
     path: "{{ croncord_wheel | expanduser | realpath }}"
     checksum_algorithm: sha256
@@ -15,15 +15,15 @@
     - croncord_release | length == 0
     - croncord_wheel | length > 0
 
-- name: Check that the wheel is there
+- name: Check that the wheel exists
   ansible.builtin.assert:
     that: croncord_wheel_look.stat.exists
-    fail_msg: "There is no {{ croncord_wheel }} on the control machine. Build it with `make wheel`."
+    fail_msg: "{{ croncord_wheel }} does not exist on the control node. Build it with `make wheel`."
     quiet: true
   when: croncord_wheel_look.stat is defined
 
-# With the digest, two builds of one version are two releases, and either can be gone back to.
-- name: Name the release
+# The checksum makes two builds of one version separate releases, so you can roll back to either.
+- name: Determine the release name
   ansible.builtin.set_fact:
     croncord_wanted_release: "{{ croncord_release or croncord_built or croncord_version }}"
   vars:
@@ -35,10 +35,10 @@
     path: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/.complete"
   register: croncord_release_look
 
-- name: Check that the release to go back to is there
+- name: Check that the release to roll back to is installed
   ansible.builtin.assert:
     that: croncord_release_look.stat.exists
-    fail_msg: "{{ croncord_install_dir }}/{{ croncord_release }} is not on {{ inventory_hostname }}."
+    fail_msg: "{{ croncord_install_dir }}/{{ croncord_release }} is not installed on {{ inventory_hostname }}."
     quiet: true
   when: croncord_release | length > 0
 

@@ -21,7 +21,7 @@ croncord_package_tools:
     refresh: [apt-get, update, --quiet]
     look: [apt-get, install, --simulate, --allow-downgrades]
     would: '(?m)^Inst croncord '
-    install:  # settings are the role's, so the package's own are not asked about
+    install:  # the role manages the configuration file, so dpkg must not prompt about it
       [apt-get, install, --yes, --quiet, --allow-downgrades, --option=Dpkg::Options::=--force-confold]
     remove: [apt-get, remove, --yes, --quiet, croncord]
     remove_all: [apt-get, purge, --yes, --quiet, croncord]
@@ -33,13 +33,13 @@ croncord_package_tools:
     install: [dnf, install, --assumeyes]
     remove: [dnf, remove, --assumeyes, croncord]
     remove_all: [dnf, remove, --assumeyes, croncord]
-# What croncord_current is to lead to; a package brings its program to a place of its own.
+# The target of the croncord_current symlink. A package installs the program in its own directory.
 croncord_wanted_home: >-
   {{ '/usr/lib/croncord' if croncord_is_packaged else croncord_install_dir ~ '/' ~ croncord_wanted_release }}
 croncord_owner: "{{ croncord_run_as }}"
-# A package has an account of its own, and each installation gives the settings to its group.
+# The package creates its own user, and every installation assigns the configuration to that user's group.
 croncord_account: "{{ 'croncord' if croncord_is_packaged else croncord_run_as }}"
-# By whom a host knows the others when it asks them; none where they speak no TLS.
+# The CA file that verifies requests to the nodes. Omitted without TLS.
 croncord_trusted: "{{ croncord_ca_file if croncord_scheme == 'https' else omit }}"
 croncord_join_file: "{{ croncord_config_dir }}/join.env"
 croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
@@ -51,14 +51,14 @@ croncord_worker_lines: |-
   {{ host }}
   {% endif %}
   {% endfor %}
-# Who holds the state, votes or observes, and has an address.
+# Voters and observers: the nodes that hold the replicated state and listen on an address.
 croncord_members: "{{ croncord_hosts | reject('in', croncord_workers) | list }}"
 croncord_shown_address: "{{ '[' ~ croncord_address ~ ']' if ':' in croncord_address else croncord_address }}"
-# Seen from the host itself; by its address, because it may not listen on loopback.
+# The URL for requests from the host itself. It uses the host's address, because the node may not listen on loopback.
 croncord_url: "{{ croncord_scheme }}://{{ croncord_shown_address }}:{{ croncord_http_port }}"
-# How the others reach it.
+# The scheme that the other nodes use to reach this node.
 croncord_peer_scheme: "{{ 'https' if croncord_wanted_tls == 'require' else 'http' }}"
-# The names of their nodes and their web addresses, by host.
+# Node names and URLs, by inventory host.
 croncord_names: "{{ dict(croncord_hosts | zip(croncord_name_lines | split('\n'))) }}"
 croncord_urls: "{{ dict(croncord_members | zip(croncord_url_lines | split('\n'))) }}"
 croncord_name_lines: |-
