@@ -19,10 +19,11 @@ def split_address(text: str, setting: str) -> tuple[str, int]:
     host, colon, port = text.strip().rpartition(":")
     if "://" in text:
         plain = text.strip().partition("://")[2].rstrip("/")
-        raise ConfigError(f"{setting}: {text!r} is a web address", hint=f"Write {plain}.")
+        raise ConfigError(f"{setting}: {text!r} is a URL, expected HOST:PORT", hint=f"Use {plain}.")
     if not colon or not host or not re.fullmatch(r"[0-9]{1,5}", port) or not 0 < int(port) < 65536:
         raise ConfigError(
-            f"{setting}: {text!r} is not HOST:PORT", hint="For instance 127.0.0.1:8470"
+            f"{setting}: invalid address {text!r}, expected HOST:PORT",
+            hint="Example: 127.0.0.1:8470",
         )
     return host.strip("[]"), int(port)
 
@@ -33,7 +34,7 @@ def network_of(text: str, setting: str) -> Network:
         return ipaddress.ip_network(text)
     except ValueError as error:
         raise ConfigError(
-            f"{setting}: {error}", hint="For instance 127.0.0.1, 10.0.0.0/24 or ::1."
+            f"{setting}: {error}", hint="Examples: 127.0.0.1, 10.0.0.0/24 or ::1."
         ) from None
 
 

@@ -157,16 +157,23 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
     spec = read_fields(CalendarSpec, fields)
     errors = []
     if spec.timezone not in zone_names():
-        errors.append(FieldError("timezone", f"{spec.timezone!r} is not a time zone"))
+        errors.append(FieldError("timezone", f"{spec.timezone!r} is not a valid time zone"))
     errors += [FieldError("dates", f"{d!r}: {why}") for d in spec.dates if (why := _wrong_date(d))]
     for text in spec.times:
         start, end = text.split("-")
         if start == end:
-            errors.append(FieldError("times", f"{text!r} is not a span of time"))
+            errors.append(
+                FieldError(
+                    "times",
+                    f"{text!r} is not a valid time range: it starts and ends at the same time",
+                )
+            )
     if any(period.start >= period.end for period in spec.periods):
         errors.append(FieldError("periods", "must end after they start"))
     if not may_be_empty and not (spec.dates or spec.weekdays or spec.times or spec.periods):
-        errors.append(FieldError("", "a calendar names dates, weekdays, times or periods"))
+        errors.append(
+            FieldError("", "a calendar needs at least one of dates, weekdays, times or periods")
+        )
     if errors:
         raise Invalid(errors)
     periods = tuple(
@@ -191,5 +198,5 @@ def _wrong_date(text: str) -> str:
         start = date.fromisoformat(first if len(first) > len("12-25") else f"2028-{first}")
         end = date.fromisoformat(last) if slash else start
     except ValueError:
-        return "there is no such date"
-    return "" if start <= end else "ends before it begins"
+        return "this date does not exist"
+    return "" if start <= end else "the range ends before it starts"

@@ -213,13 +213,17 @@ class ClusterClock:
         """Log what changed."""
         was_right = self._verdict.is_of_machine
         if was_right and not verdict.is_of_machine:
-            sides = "other nodes contradict it" if verdict.is_settled else "nobody confirms it"
+            sides = (
+                "the other nodes disagree with it"
+                if verdict.is_settled
+                else "no other node confirms it"
+            )
             ahead = _by(told - verdict.origin, "ahead", "behind")
-            log.warning("this machine's clock does not count: it is %s, and %s", ahead, sides)
+            log.warning("ignoring this node's system clock: it is %s, and %s", ahead, sides)
         elif verdict.is_of_machine and not was_right:
-            log.warning("this machine's clock counts again")
+            log.warning("using this node's system clock again")
         if abs(step) > TOLERANCE:
-            log.warning("the time was set %s", _by(step, "forward", "back"))
+            log.warning("this node's time was adjusted %s", _by(step, "forward", "back"))
 
 
 def _by(step: timedelta, ahead: str, behind: str) -> str:

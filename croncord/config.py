@@ -121,9 +121,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             try:
                 found |= pairs_in(text)
             except ValueError as error:
-                raise ConfigError(f"label: {error}", hint="For instance disk=ssd.") from None
+                raise ConfigError(f"label: {error}", hint="Example: disk=ssd") from None
         if empty := next((name for name, value in found.items() if not value), None):
-            raise ConfigError(f"label: {empty!r} has no value", hint="For instance disk=ssd.")
+            raise ConfigError(f"label: {empty!r} has no value", hint="Example: disk=ssd")
         return found
 
     @property
@@ -216,9 +216,8 @@ def load_settings(
 def _check_owner(given: str | None, owner: str, data_dir: Path) -> None:
     if given and owner and given != owner:
         raise ConfigError(
-            f"name is {given!r}, but {data_dir} belongs to the node {owner!r}",
-            hint=f"Leave the name out, or make it {owner}. To start {given} as a new node, give it "
-            "an empty --data-dir.",
+            f"name is {given!r}, but the data directory {data_dir} belongs to node {owner!r}",
+            hint=f"Omit the name or set it to {owner}. To start {given} as a new node, use an empty --data-dir.",
         )
 
 
@@ -283,7 +282,7 @@ def _from_file(config_file: Path | None) -> dict[str, Any]:
     if unknown:
         raise ConfigError(
             f"{config_file}: unknown setting {unknown[0]!r}",
-            hint=f"The settings are {', '.join(Settings.__struct_fields__)}.",
+            hint=f"Valid settings: {', '.join(Settings.__struct_fields__)}.",
         )
     return named
 
@@ -310,8 +309,8 @@ def parse_peer(text: str) -> Peer:
     raft, comma, http = address.partition(",")
     if not comma or not http.startswith(_WEB):
         raise ConfigError(
-            f"peer: {text!r} is not NAME=RAFT_ADDR,HTTP_URL",
-            hint="For instance n1=10.0.0.1:8471,http://10.0.0.1:8470",
+            f"peer: {text!r} is not in NAME=RAFT_ADDR,HTTP_URL format",
+            hint="Example: n1=10.0.0.1:8471,http://10.0.0.1:8470",
         )
     split_address(raft, "peer")
     return Peer(name, raft, http.rstrip("/"))
@@ -321,7 +320,7 @@ def split_pair(text: str, setting: str) -> tuple[str, str]:
     """Read KEY=VALUE."""
     key, equals, value = (part.strip() for part in text.partition("="))
     if not equals or not key or not value:
-        raise ConfigError(f"{setting}: {text!r} is not KEY=VALUE")
+        raise ConfigError(f"{setting}: {text!r} is not in KEY=VALUE format")
     return key, value
 
 
@@ -333,7 +332,7 @@ def check(settings: Settings) -> None:
     }
     if settings.http == settings.raft:
         raise ConfigError(
-            f"http and raft are both {settings.http}", hint="Give each a port of its own."
+            f"http and raft are both set to {settings.http}", hint="Use a different port for each."
         )
     _check_group(settings)
     exposed = sorted(key for key, host in hosts.items() if not is_loopback(host))
@@ -342,14 +341,16 @@ def check(settings: Settings) -> None:
     has_secret = settings.secret_file or gets_one or _has_secret(settings.data_dir)
     if not has_secret and (exposed or len(settings.peers) > 1):
         os_error_text = (
-            f"{exposed[0]} is {getattr(settings, exposed[0])}" if exposed else "there are peers"
+            f"{exposed[0]} listens on {getattr(settings, exposed[0])}"
+            if exposed
+            else "peers are configured"
         )
         raise ConfigError(
-            f"{os_error_text}, and there is no cluster secret",
-            hint="Start this node with the --secret-file that it had before."
+            f"a cluster secret is required because {os_error_text}",
+            hint="Start this node with the same --secret-file as before."
             if has_left_it_out
-            else "Make one with: head -c 32 /dev/urandom | base64 > secret; chmod 600 secret; "
-            "then start every node with --secret-file secret.",
+            else "Create one with `head -c 32 /dev/urandom | base64 > secret; chmod 600 secret`, then start every node "
+            "with --secret-file secret.",
         )
     _check_tls(settings)
     _check_oidc(settings)
@@ -357,12 +358,12 @@ def check(settings: Settings) -> None:
     if settings.public_url and (message := wrong_public_url(settings.public_url)):
         raise ConfigError(
             f"public_url: {settings.public_url!r} {message}",
-            hint="For instance https://cron.example.com or https://example.com/cron",
+            hint="Examples: https://cron.example.com or https://example.com/cron",
         )
     if wrong := [path for path in settings.notify_commands.values() if not path.startswith("/")]:
         raise ConfigError(
-            f"notify_command: {wrong[0]!r} is no absolute path",
-            hint="For instance page=/usr/local/bin/page-oncall",
+            f"notify_command: {wrong[0]!r} is not an absolute path",
+            hint="Example: page=/usr/local/bin/page-oncall",
         )
     _check_counts(settings)
 
@@ -370,7 +371,9 @@ def check(settings: Settings) -> None:
 def _check_counts(settings: Settings) -> None:
     for name, nothing in (("max_runs", "no limit"), ("output_bytes", "half of the file system")):
         if getattr(settings, name) < 0:
-            raise ConfigError(f"{name} is {getattr(settings, name)}; it is 0 ({nothing}) or more")
+            raise ConfigError(
+                f"{name} is {getattr(settings, name)}, but must be 0 ({nothing}) or greater"
+            )
 
 
 def _check_group(settings: Settings) -> None:
@@ -379,13 +382,13 @@ def _check_group(settings: Settings) -> None:
     _check_names(settings.name, [peer.name for peer in peers])
     if settings.join and peers:
         raise ConfigError(
-            "join and peer exclude each other",
-            hint="A fixed group starts with --peer; a machine that comes later uses --join.",
+            "join and peer cannot be used together",
+            hint="Use --peer for the initial members of a cluster, and --join for nodes added later.",
         )
     wrong = [url for url in settings.join if not url.startswith(("http://", "https://"))]
     if wrong:
         raise ConfigError(
-            f"join: {wrong[0]!r} is no web address", hint="For instance http://10.0.0.1:8470"
+            f"join: {wrong[0]!r} is not an HTTP or HTTPS URL", hint="Example: http://10.0.0.1:8470"
         )
 
 
@@ -395,15 +398,15 @@ def _check_names(own: str, peers: Sequence[str]) -> None:
             msgspec.convert(name, Name)
         except msgspec.ValidationError:
             raise ConfigError(
-                f"name: {name!r} cannot be the name of a node",
-                hint="It has 1 to 128 characters and neither / nor control characters.",
+                f"name: {name!r} is not a valid node name",
+                hint="Use 1 to 128 characters, without / or control characters.",
             ) from None
     if len(set(peers)) < len(peers):
-        raise ConfigError("peer: a name appears twice", hint="Every member needs its own name.")
+        raise ConfigError("peer: duplicate node name", hint="Every member needs a unique name.")
     if peers and own not in peers:
         raise ConfigError(
-            f"name is {own!r}, but the peers are {', '.join(peers)}",
-            hint="Name this node like one of the peers, and list it among them too.",
+            f"this node's name {own!r} is not in the peer list ({', '.join(peers)})",
+            hint="Set --name to one of the peer names, or add this node to the list with --peer.",
         )
 
 
@@ -425,18 +428,18 @@ def _check_tls(settings: Settings) -> None:
     is_told = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
     if given and missing and not (missing == ["tls_ca"] and is_told):
         raise ConfigError(
-            f"{given[0]} is given, and {' and '.join(missing)} {_is_or_are(missing)} not",
-            hint="All three or none; croncord cluster init-tls makes them.",
+            f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
+            hint="Set tls_cert, tls_key and tls_ca together. Create the files with `croncord cluster init-tls`.",
         )
     if not given and settings.tls_mode == "allow":
         raise ConfigError(
-            "tls_mode is allow, and there is no certificate",
-            hint="Give tls_cert, tls_key and tls_ca; croncord cluster init-tls makes them.",
+            "tls_mode is allow, but no TLS certificate is configured",
+            hint="Set tls_cert, tls_key and tls_ca. Create the files with `croncord cluster init-tls`.",
         )
     if settings.advertise_http and not settings.advertise_http.startswith(_WEB):
         raise ConfigError(
-            f"advertise_http: {settings.advertise_http!r} is no web address",
-            hint="For instance https://n1.example.com:8470",
+            f"advertise_http: {settings.advertise_http!r} is not an HTTP or HTTPS URL",
+            hint="Example: https://n1.example.com:8470",
         )
 
 
@@ -447,18 +450,19 @@ def _check_oidc(settings: Settings) -> None:
     needed = {"oidc_issuer", "oidc_client_id"}
     if given and (missing := sorted(needed.difference(given))):
         raise ConfigError(
-            f"{given[0]} is given, and {' and '.join(missing)} {_is_or_are(missing)} not",
-            hint="The provider tells both when CronCord is registered there.",
+            f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
+            hint="You get the issuer URL and client ID when you register CronCord with your identity provider.",
         )
     if settings.oidc_issuer and not is_private_way(settings.oidc_issuer):
         raise ConfigError(
-            f"oidc_issuer: {settings.oidc_issuer!r} is no https address",
-            hint="For instance https://sso.example.com/realms/staff",
+            f"oidc_issuer: {settings.oidc_issuer!r} is not an HTTPS URL",
+            hint="Example: https://sso.example.com/realms/staff",
         )
     if given and not settings.group_roles and settings.oidc_default_role == "none":
         raise ConfigError(
-            "oidc_issuer is given, and nobody who comes from there may do anything",
-            hint="Give a group a role, oidc_group ops=admin, or everybody, oidc_default_role viewer.",
+            "oidc_issuer is set, but no role is configured for single sign-on users",
+            hint="Map a group to a role (--oidc-group ops=admin), or set a role for all users (--oidc-default-role "
+            "viewer).",
         )
 
 
@@ -474,8 +478,8 @@ def read_key_file(path: Path, setting: str) -> str:
         raise ConfigError(f"{setting}: {error.message}", hint=error.hint) from None
     if not text.isascii():
         raise ConfigError(
-            f"{setting}: {path} holds letters that neither tokens nor secrets have",
-            hint="Copy it again: it is plain letters, digits and signs.",
+            f"{setting}: {path} contains non-ASCII characters",
+            hint="Copy the token or secret again. It contains only ASCII letters, digits and punctuation.",
         )
     return text
 
@@ -486,12 +490,11 @@ def read_secret(path: Path, setting: str = "secret_file") -> bytes:
     mode = path.stat().st_mode
     if mode & 0o077:
         raise ConfigError(
-            f"{setting}: {path} can be read by others (mode {mode & 0o777:o})",
+            f"{setting}: {path} is accessible to other users (mode {mode & 0o777:o})",
             hint=f"chmod 600 {path}",
         )
     if len(text) < SECRET_CHARACTERS_MIN:
         raise ConfigError(
-            f"{setting}: {path} holds {len(text)} characters; "
-            f"at least {SECRET_CHARACTERS_MIN} are needed"
+            f"{setting}: {path} contains {len(text)} characters, but at least {SECRET_CHARACTERS_MIN} are required"
         )
     return text.encode()

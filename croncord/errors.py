@@ -30,7 +30,7 @@ import msgspec
 
 
 class FieldError(msgspec.Struct, frozen=True):
-    """One wrong field: its name as the API spells it, and what would be right."""
+    """A validation error: the name of the invalid field in the API, and a message that explains the problem."""
 
     field: str
     message: str
@@ -123,7 +123,7 @@ class VersionChanged(Conflict):
 
     kind = "version-changed"
     status = 412
-    title = "Changed meanwhile"
+    title = "Version conflict"
 
 
 class TooLarge(CronCordError):
@@ -186,7 +186,7 @@ class ConfigError(CronCordError):
     """The settings contradict each other or are impossible."""
 
     kind = "config-error"
-    title = "Wrong settings"
+    title = "Invalid configuration"
     exit_code = 2
 
 

@@ -54,7 +54,9 @@ class Frame(NamedTuple):
 def encode_frame(stream: int, payload: bytes, milliseconds: int, flags: int = 0) -> bytes:
     """Return one frame. Raises ValueError when the payload is too long for one."""
     if len(payload) > PAYLOAD_BYTES_MAX:
-        raise ValueError(f"a frame holds {PAYLOAD_BYTES_MAX} bytes, not {len(payload)}")
+        raise ValueError(
+            f"a frame payload can be at most {PAYLOAD_BYTES_MAX} bytes, got {len(payload)}"
+        )
     stamp = min(max(milliseconds, 0), MILLISECONDS_MAX)
     return _HEADER.pack(stream, flags, len(payload), stamp) + payload
 

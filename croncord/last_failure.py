@@ -35,7 +35,9 @@ def noting_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None
             failure = LastFailure(now(), error.message, error.hint)
         else:
             told = f"{type(error).__name__}: {error}"
-            failure = LastFailure(now(), told, "Its log has more: journalctl -u croncord -n 50")
+            failure = LastFailure(
+                now(), told, "See the daemon log for details: journalctl -u croncord -n 50"
+            )
         with contextlib.suppress(OSError):  # the log has it all the same
             file.touch(mode=0o600)
             file.write_bytes(msgspec.json.encode(failure))

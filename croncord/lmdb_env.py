@@ -147,7 +147,7 @@ class Environment:
             if self._environment is not environment:
                 return
             if self._users:
-                raise lmdb.PanicError("a reader keeps the file from being opened again")
+                raise lmdb.PanicError("cannot reopen the database file while a reader is using it")
             self._environment = None
             environment.close()
 
@@ -209,11 +209,9 @@ def _code(error: BaseException) -> int | None:
 def next_step(error: Exception, path: Path) -> str:
     """Return what a person can do about an error that is no damage."""
     if isinstance(error, (lmdb.MemoryError, lmdb.MapFullError)):
-        return (
-            "Address space is limited for this program: raise `ulimit -v`, or LimitAS= in its unit."
-        )
+        return "The process has hit its address space limit. Raise `ulimit -v`, or LimitAS= in the systemd unit."
     if is_full(error):
-        return f"Make room on the disk of {path}."
+        return f"Free up space on the disk that contains {path}."
     if _code(error) in _NO_ACCESS or isinstance(error, lmdb.ReadonlyError):
-        return f"Let the user that this node runs as write to {path}; look at its owner: ls -ld."
-    return f"Look at the disk of {path}: `dmesg` tells what it refused."
+        return f"Give the user that runs this node write access to {path}. Check its owner with `ls -ld`."
+    return f"Check the disk that contains {path}. Run `dmesg` to look for I/O errors."

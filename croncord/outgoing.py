@@ -28,8 +28,8 @@ def wrong_url(url: str) -> str:
     except ValueError:
         is_whole = False
     if not is_whole or not url.isprintable() or any(c.isspace() for c in url):
-        return "must be a web address such as https://hooks.example.com/abc"
-    return "must have no fragment" if parts.fragment else ""
+        return "must be an HTTP or HTTPS URL such as https://hooks.example.com/abc"
+    return "must not contain a fragment (#...)" if parts.fragment else ""
 
 
 def shown_url(url: str) -> str:
@@ -63,9 +63,9 @@ async def call(
         ):
             return answer.status, await read(answer)
     except TimeoutError:
-        raise CallError(f"{host} did not answer within {seconds:.0f} s") from None
+        raise CallError(f"{host} did not respond within {seconds:.0f} s") from None
     except aiohttp.ClientConnectorCertificateError:
-        message = f"the certificate of {host} is not one that this machine trusts"
+        message = f"the TLS certificate of {host} is not trusted by this node"
         raise CallError(message) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         # An error may hold the address; only those of the operating system are told in full.

@@ -31,7 +31,7 @@ _PURPOSE = b"croncord node-to-node calls, 1"
 _NONCE_LENGTH_MAX = 64
 _STAMP_LENGTH_MAX = 15
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_HINT = "Give all nodes the same secret file, set their clocks, and use the advertised addresses."
+_HINT = "Use the same secret file on all nodes, synchronize their clocks, and connect to their advertised addresses."
 
 
 def authority(url: str) -> str:
@@ -94,9 +94,13 @@ class PeerVerifier:
         digest = self.check_signature(method, target, headers)
         stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
         if abs(_milliseconds(stamp) - now_ms) > self._window_ms:
-            raise Unauthenticated("the caller's clock is too far from this node's", hint=_HINT)
+            raise Unauthenticated(
+                "the clocks of the calling node and the receiving node differ too much", hint=_HINT
+            )
         if not 0 < len(nonce) <= _NONCE_LENGTH_MAX or nonce in self._seen:
-            raise Unauthenticated("this call was made before", hint=_HINT)
+            raise Unauthenticated(
+                "the request was rejected as a replay of an earlier request", hint=_HINT
+            )
         self._remember(nonce, now_ms)
         return digest
 
@@ -120,7 +124,7 @@ class PeerVerifier:
         ]
         sent = given.encode(errors="replace")
         if not any(hmac.compare_digest(each, sent) for each in signatures):
-            raise Unauthenticated("this call is not signed with the cluster secret", hint=_HINT)
+            raise Unauthenticated("the request is not signed with the cluster secret", hint=_HINT)
         return digest
 
     def _remember(self, nonce: str, now_ms: int) -> None:

@@ -11,25 +11,26 @@ from croncord.errors import ConfigError
 def os_error_text(error: Exception) -> str:
     """Return why a file could not be read or a call not be made: no numbers, and never nothing."""
     if isinstance(error, UnicodeDecodeError):
-        return "it is not text"
+        return "not a text file"
     system = getattr(error, "os_error", error)  # aiohttp wraps it
     if isinstance(system, ssl.SSLError):
         reason = getattr(system, "reason", None) or str(system)
-        told = "the other end speaks none" if reason == "WRONG_VERSION_NUMBER" else reason
-        return f"no TLS connection came about: {told}"
+        told = "the other side does not use TLS" if reason == "WRONG_VERSION_NUMBER" else reason
+        return f"TLS handshake failed: {told}"
     if isinstance(system, OSError) and system.errno:
         # Names that are not found have numbers of their own, below zero.
         return os.strerror(system.errno) if system.errno > 0 else str(system.strerror)
-    return str(error) or "it took too long"
+    return str(error) or "timed out"
 
 
 def cannot_listen(setting: Literal["http", "raft"], address: str, error: OSError) -> ConfigError:
     """Return the error of a node that cannot have its address, with what to do about it."""
     hints = {
-        errno.EADDRINUSE: f"Stop what uses the port (ss -ltnp shows it), or give --{setting} another.",
-        errno.EACCES: f"Ports below 1024 are root's; give --{setting} another.",
+        errno.EADDRINUSE: f"Stop the process that uses the port (see `ss -ltnp`), or change --{setting}.",
+        errno.EACCES: f"Ports below 1024 require root. Choose a higher port with --{setting}.",
     }
     hint = hints.get(
-        error.errno or 0, f"Give --{setting} an address of this machine; ip address lists them."
+        error.errno or 0,
+        f"Set --{setting} to an IP address of this host. Run `ip address` to list them.",
     )
     return ConfigError(f"{setting}: cannot listen on {address}: {os_error_text(error)}", hint=hint)

@@ -38,7 +38,7 @@ class Reserve:
             self._path.touch(mode=0o600)
             self._path.write_bytes(os.urandom(self._size))
         except OSError as error:
-            _log.warning("no room is reserved: %s", error)
+            _log.warning("cannot reserve emergency disk space: %s", error)
             self._path.unlink(missing_ok=True)
 
     def give_up(self) -> bool:

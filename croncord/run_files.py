@@ -43,16 +43,16 @@ class FullFrames:
 
 
 class KeptFile(msgspec.Struct, frozen=True, kw_only=True):
-    """A file that a run left."""
+    """An artifact of a run."""
 
     name: str
-    """Below `$CRONCORD_FILES`, with a slash after each directory."""
+    """Path relative to `$CRONCORD_FILES`, with slashes between directories."""
     size: int
     sha256: str
 
 
 class LeftOutFile(msgspec.Struct, frozen=True, kw_only=True):
-    """A file that was not kept."""
+    """An artifact that was not stored, and the reason."""
 
     name: str
     reason: str
@@ -78,7 +78,8 @@ class Listing(msgspec.Struct, frozen=True, kw_only=True):
             if file.name == name:
                 return file, at
         raise NotFound(
-            f"the run left no file {name[:200]!r}", hint="Look at the list of its files."
+            f"the run has no artifact named {name[:200]!r}",
+            hint="List the run's artifacts to see their names.",
         )
 
 
@@ -103,7 +104,7 @@ class StoredFiles:
         try:
             return msgspec.json.decode(told, type=Listing)
         except msgspec.DecodeError as error:
-            raise StoreError(f"the list of files of run {self._key.run_id} is damaged") from error
+            raise StoreError(f"the artifact list of run {self._key.run_id} is corrupted") from error
 
     async def contents(self, file: KeptFile, at: int) -> AsyncGenerator[bytes, None]:
         """Yield the bytes of a file. Raises NotFound, Unreachable, StoreError."""
@@ -116,7 +117,7 @@ class StoredFiles:
                 left -= len(piece[:left])
                 if not left:
                     return
-        raise StoreError(f"the end of {file.name!r} of run {self._key.run_id} is missing")
+        raise StoreError(f"the file {file.name!r} of run {self._key.run_id} is truncated")
 
     async def _read(self, position: int) -> AsyncGenerator[bytes, None]:
         """Yield the stored bytes from a position on."""
@@ -155,5 +156,7 @@ def place_below(directory: Path, name: str) -> Path:
     """Return where a file of that name belongs. Raises Malformed for a name that leads elsewhere."""
     parts = PurePosixPath(name).parts
     if not parts or name.startswith("/") or ".." in parts or "\0" in name:
-        raise Malformed(f"{name[:200]!r} is no name below a directory")
+        raise Malformed(
+            f"invalid file name {name[:200]!r}: it must be a relative path without '..'"
+        )
     return directory.joinpath(*parts)

@@ -19,8 +19,8 @@ TEXT_BYTES_MAX: Final = 64 * 2**20
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _NO_TEXT = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f\x7f]")
 _PASTED: Final = {
-    **dict.fromkeys("\u00a0\u2007\u202f", "a no-break space, which looks like a space"),
-    **dict.fromkeys("\u2018\u2019\u201c\u201d\u201e", "a typographic quote"),
+    **dict.fromkeys("\u00a0\u2007\u202f", "a non-breaking space (it looks like a normal space)"),
+    **dict.fromkeys("\u2018\u2019\u201c\u201d\u201e", "a curly quote"),
 }
 _LINE_END = re.compile(r"\r\n?|\n")
 
@@ -45,7 +45,7 @@ def read_bytes(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
         message = f"cannot be read: {os_error_text(error)}"
         raise Invalid([FieldError(name_of(source), message)]) from None
     if len(data) > at_most:
-        message = f"is larger than {at_most:,} bytes, which is the most that is read"
+        message = f"is larger than the limit of {at_most:,} bytes"
         raise Invalid([FieldError(name_of(source), message)])
     return data
 
@@ -85,25 +85,39 @@ def pasted_signs(text: str, error: str) -> str:
     number = int(found[1]) if found else 0
     near = "\n".join(text.split("\n")[max(0, number - 2) : number])
     if "```" in near:
-        return "Leave out the lines with ```: they are none of the file."
+        return "Remove the Markdown code fences (the lines with ```) from the file."
     strange = next((c for c in near if c in _PASTED), "")
-    return f"There is {_PASTED[strange]}: type it again." if strange else ""
+    return (
+        f"The text at or just before that line contains {_PASTED[strange]}. Replace it with the plain ASCII "
+        "character."
+        if strange
+        else ""
+    )
 
 
 def _cause(data: bytes) -> tuple[str, str]:
     """Return what is wrong with a line of bytes that are no text, and what to do."""
     if data.startswith(_UTF16_MARKS):
-        return "is not UTF-16, though the file begins so", "Save the file again, as UTF-8."
+        return (
+            "is not valid UTF-16, although the file starts with a UTF-16 byte order mark",
+            "Save the file again as UTF-8.",
+        )
     if data[1:2] == b"\0" != data[:1]:
         return (
-            "is not UTF-8, but probably UTF-16 without its mark",
+            "is not valid UTF-8 (it looks like UTF-16 without a byte order mark)",
             "Save the file as UTF-8, or convert it: iconv -f utf-16le -t utf-8 OLD > NEW",
         )
     if _NO_TEXT.search(data):
-        return "holds characters that no text has", "Is this the right file, and unpacked?"
+        return (
+            "contains binary data",
+            "Check that this is the right file and that it is not compressed.",
+        )
     if not data.decode(errors="ignore").isascii():
-        return "is not UTF-8, though the rest is", "Write its special letters anew, as UTF-8."
+        return (
+            "is not valid UTF-8, although the rest of the file is",
+            "Retype the non-ASCII characters on that line and save the file as UTF-8.",
+        )
     return (
-        "is not UTF-8, but probably Windows-1252 or Latin-1",
+        "is not valid UTF-8 (it looks like Windows-1252 or Latin-1)",
         "Save the file as UTF-8, or convert it: iconv -f windows-1252 -t utf-8 OLD > NEW",
     )

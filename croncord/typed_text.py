@@ -34,7 +34,7 @@ def short_span(text: str) -> str:
         or order != sorted(order)
         or not all(_NUMBER.fullmatch(count) and len(count) <= 12 for count in counts)
     ):
-        raise ValueError(f"{text[:64]!r} is not a duration such as 90s, 5 min or 1h30m")
+        raise ValueError(f"{text[:64]!r} is not a valid duration (examples: 90s, 5 min, 1h30m)")
     return "".join(f"{int(count)}{unit[0]}" for count, unit in zip(counts, units, strict=True))
 
 
@@ -61,7 +61,7 @@ def pair_in(text: str) -> tuple[str, str]:
     """Return both sides of `KEY=VALUE`. With a space before the equals sign, one after it is none of the value."""
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
-        raise ValueError(f"{text[:64]!r} is not KEY=VALUE")
+        raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
     return name.strip(), value.lstrip() if name[-1:].isspace() else value
 
 
@@ -80,9 +80,9 @@ def pairs_in(text: str) -> dict[str, str]:
             key, equals, value = (match[1], "=", match[2]) if match else pair.partition("=")
             name = bare(key.strip())
             if not equals or not name:
-                raise ValueError(f"{pair[:64]!r} is not KEY=VALUE")
+                raise ValueError(f"{pair[:64]!r} is not in KEY=VALUE format")
             if name in found:
-                raise ValueError(f"{name[:64]!r} stands twice")
+                raise ValueError(f"{name[:64]!r} is specified twice")
             found[name] = bare(value.strip())
     return found
 
@@ -98,7 +98,9 @@ def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
     for entry in entries:
         jobs, channel = pair_in(entry)
         if jobs == "tag:" or not channel.strip():
-            raise ValueError(f"{entry[:64]!r} is not like tag:db=dba-chat or etl-=etl-chat")
+            raise ValueError(
+                f"{entry[:64]!r} is not a valid routing rule (examples: tag:db=dba-chat, etl-=etl-chat)"
+            )
         found.setdefault(jobs, []).append(channel.strip())
     return [
         {"tag" if jobs.startswith("tag:") else "prefix": jobs.removeprefix("tag:"), "channels": to}

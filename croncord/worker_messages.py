@@ -242,7 +242,7 @@ class Seal:
     def check(self, code: bytes, body: bytes) -> None:
         """Raise Unauthenticated unless this is the next message of who knows the secret."""
         if not hmac.compare_digest(code, self._next_code(body)):
-            raise Unauthenticated("a message on a worker's connection is not the one that was sent")
+            raise Unauthenticated("a message on a worker connection failed its integrity check")
 
     def _next_code(self, body: bytes) -> bytes:
         self._count += 1

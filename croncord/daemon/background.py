@@ -30,10 +30,10 @@ class BackgroundParts:
                 return
             error = task.exception()
             if error is not None and not self.over.done():
-                log.error("%s broke", name, exc_info=error)
+                log.error("background task %s failed", name, exc_info=error)
                 self.over.set_exception(error)
             elif endless and not self.over.done():
-                self.over.set_exception(RuntimeError(f"{name} ended by itself"))
+                self.over.set_exception(RuntimeError(f"background task {name} exited unexpectedly"))
 
         async def stop() -> None:
             task.cancel()

@@ -51,15 +51,16 @@ def prepare_data_dir(path: Path) -> TextIO:
         lock = (path / "lock").open("a+", encoding="ascii")
     except OSError as error:
         raise ConfigError(
-            f"data_dir: {path}: {os_error_text(error)}", hint="Choose another with --data-dir."
+            f"data_dir: {path}: {os_error_text(error)}",
+            hint="Choose another directory with --data-dir.",
         ) from None
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         lock.close()
         raise ConfigError(
-            f"data_dir: another node is running on {path}",
-            hint="Stop it, or give this one its own --data-dir, --http and --raft.",
+            f"data_dir: {path} is in use by another running node",
+            hint="Stop that node, or start this one with a different --data-dir, --http and --raft.",
         ) from None
     _close_to_others(path)
     DataDir(path).drop_what_members_keep()
@@ -89,8 +90,8 @@ def _close_to_others(data_dir: Path) -> None:
     mode = data_dir.stat().st_mode & 0o777
     if mode & _OTHERS_READ_OR_WRITE:
         _log.warning(
-            "the data directory %s is open to other users of this machine (mode %o); "
-            "close it with `chmod 700 %s`",
+            "the data directory %s is accessible to other users on this host (mode %o); "
+            "restrict it with `chmod 700 %s`",
             data_dir,
             mode,
             data_dir,
@@ -128,8 +129,8 @@ def bootstrap_token(path: Path) -> str:
     token = read_key_file(path, "bootstrap_token_file")
     if len(token) < TOKEN_CHARACTERS_MIN:
         raise ConfigError(
-            f"bootstrap_token_file: {path} holds {len(token)} characters; "
-            f"at least {TOKEN_CHARACTERS_MIN} are needed"
+            f"bootstrap_token_file: {path} contains {len(token)} characters, but at least {TOKEN_CHARACTERS_MIN} are "
+            "required"
         )
     return token
 

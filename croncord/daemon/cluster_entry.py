@@ -66,14 +66,14 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
         await _check_same_cluster(settings, record, clock, secret)
         # No error: a node that was told to go on alone may keep its command line.
         log.warning(
-            "--join changes nothing: this node has a cluster of its own in %s. To join another with "
-            "nothing of that, stop it, move the directory away, and start it again",
+            "ignoring --join: this node already has its own cluster in %s. To discard that data and join another "
+            "cluster, stop the node, move the directory away and start the node again",
             settings.data_dir,
         )
     if secret is None and others:
         raise ConfigError(
-            "this node is a member of a cluster, and was started without the cluster secret",
-            hint="Start it with the --secret-file that it had before.",
+            "this node is a member of a cluster, but was started without the cluster secret",
+            hint="Start the node with the same --secret-file as before.",
         )
     if secret is None:
         secret = standing.make_secret()
@@ -96,17 +96,17 @@ async def _check_same_cluster(
         for url in settings.join:
             try:
                 other = (await peers.status(url)).cluster_id
-                cluster = f"the cluster {other}"
+                cluster = f"cluster {other}"
             except RefusedCall:
-                other, cluster = "unknown", "a cluster with another secret"
+                other, cluster = "unknown", "a cluster with a different secret"
             except CronCordError:
                 continue  # nobody answers there, or an older release, which does not tell
             if other and other != record.cluster_id:
                 raise ConfigError(
-                    f"join names {url}, a node of {cluster}, but {settings.data_dir} holds "
-                    f"the cluster {record.cluster_id or 'that was made there'}",
-                    hint="To go on with that one, leave --join out. To join the other one with "
-                    f"nothing of it, move {settings.data_dir} away and start again.",
+                    f"--join points to {url}, a node of {cluster}, but {settings.data_dir} belongs to cluster "
+                    f"{record.cluster_id or '(created on this node)'}",
+                    hint="To stay in the current cluster, omit --join. To discard this node's data and join the "
+                    f"other cluster, move {settings.data_dir} away and start the node again.",
                 )
     finally:
         await peers.stop()
@@ -118,9 +118,9 @@ async def _join(
     token = settings.read_join_token()
     if secret is None and not token:
         raise ConfigError(
-            "this node is to join a cluster, and has neither a join token nor the cluster secret",
-            hint="Make a token on a member with `croncord cluster join-token`, and give it in "
-            "CRONCORD_JOIN_TOKEN or with --join-token-file.",
+            "cannot join a cluster without a join token or the cluster secret",
+            hint="Run `croncord cluster join-token` on a member, then pass the token in CRONCORD_JOIN_TOKEN or with "
+            "--join-token-file.",
         )
     is_worker = settings.role == "worker"  # nobody calls one
     request = JoinRequest(

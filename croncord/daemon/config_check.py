@@ -54,10 +54,10 @@ def _checks(settings: Settings) -> Iterator[Callable[[], object]]:
 def _check_data_dir(data_dir: Path) -> None:
     nearest = next(path for path in (data_dir, *data_dir.parents) if path.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
-        reason = "may not be written to" if nearest.is_dir() else "is no directory"
+        reason = "is not writable" if nearest.is_dir() else "is not a directory"
         raise ConfigError(
             f"data_dir: {data_dir}: {nearest} {reason}",
-            hint="Choose another with --data-dir, or run this as the user whose node it is.",
+            hint="Choose another directory with --data-dir, or run this command as the user that runs the node.",
         )
     DataDir(data_dir).check_not_removed()
 

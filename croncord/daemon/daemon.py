@@ -104,7 +104,7 @@ async def serve(
     machine cannot serve, StoreError for a damaged disk.
     """
     configure_log(settings.log_level, settings.log_format)
-    log.info("CronCord %s starts as %s", __version__, settings.name)
+    log.info("starting CronCord %s as node %s", __version__, settings.name)
     manager = ServiceManager.from_environment(os.environ, os.getpid())
     with prepare_data_dir(settings.data_dir), noting_failure(settings.data_dir, SystemClock().now):
         await check_addresses(settings)
@@ -176,14 +176,14 @@ class Daemon(BackgroundParts):
         self._renewal.listen()
         self._in_background("liveness", self.liveness.run(), endless=False)
         self._in_background("disk-room", self._room.keep())
-        with self.liveness.waiting("waits to be let into the cluster"):
+        with self.liveness.waiting("waiting to join the cluster"):
             self._place = await find_place(self._settings, self._standing, self._clock)
         self._vault = SecretVault(self._place.secret, accepted=self._place.accepted)
         self._tls = self._tls or self._find_certificate()
         if self._tls is None and self._settings.tls_cert is not None:
             raise ConfigError(
-                "tls_ca is not given, and the cluster that let this node in told no authority",
-                hint="Give the authority's certificate with --tls-ca.",
+                "tls_ca is not set, and the cluster did not provide a CA certificate",
+                hint="Specify the CA certificate with --tls-ca.",
             )
         self._renewal.keep_new(self._tls)
         await self._open_stores()
@@ -301,9 +301,9 @@ class Daemon(BackgroundParts):
         self._stack.callback(journal.close)
         local = self._logs.local
         stores = {
-            "output": lambda: local.failure,
-            "ledger": lambda: self._ledger.failure,
-            "audit trail": lambda: self._audit.failure,
+            "run logs": lambda: local.failure,
+            "run history": lambda: self._ledger.failure,
+            "audit log": lambda: self._audit.failure,
         }
         disk_check = DiskCheck(
             replica=replica, clock=clock.machine, stores=stores, no_room=local.budget.shortage
@@ -439,8 +439,8 @@ class Daemon(BackgroundParts):
         if is_first_time and needs_access and not self._replica.state.users:
             secret = await self._services.access.make_link(None, "setup")
             self._say(
-                f"First visit: {self._settings.http_url}/setup?token={secret}   "
-                "(once, 15 minutes; a new one: croncord setup-link)"
+                f"Create the first admin user: {self._settings.http_url}/setup?token={secret}   (single use, valid "
+                "for 15 minutes; run `croncord setup-link` for a new link)"
             )
         await tell_public_url(self._settings, self._replica, self._clock)
         if self._settings.role == "worker":
@@ -464,7 +464,7 @@ class Daemon(BackgroundParts):
 
     def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:
         if self._replica.status().role != "leader":
-            raise NoLeader(f"{self._settings.name} does not lead")
+            raise NoLeader(f"{self._settings.name} is not the leader")
         table = self._book.record(vitals)
         self._dispatcher.report_arrived()
         return table
@@ -482,7 +482,7 @@ class Daemon(BackgroundParts):
             await self._replica.transfer_leadership(timeout_seconds=HANDOVER_SECONDS)
         except CronCordError as error:
             # Nobody can take over now; the others elect a leader as soon as they can.
-            log.warning("leadership was not handed over: %s", error)
+            log.warning("could not transfer leadership: %s", error)
 
     def _end(self, status: int) -> None:
         if not self.over.done():
@@ -490,7 +490,7 @@ class Daemon(BackgroundParts):
 
     def _leave(self) -> None:
         name, is_worker = self._settings.name, self._standing.is_workers
-        self._say(f"{name} is a worker now" if is_worker else removal_of(name))
+        self._say(f"{name} is now a worker" if is_worker else removal_of(name))
         self._end(0 if is_worker else NodeRemoved.exit_code)
 
     def _fail(self, error: CronCordError) -> None:

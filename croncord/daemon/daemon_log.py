@@ -76,7 +76,7 @@ def _without_foreign_trace(record: logging.LogRecord) -> bool:
     if type(error).__module__ == "aiohttp.http_exceptions":
         record.exc_info = None
         record.levelno, record.levelname = logging.INFO, "INFO"
-        record.msg, record.args = f"{record.getMessage()}: not HTTP", ()
+        record.msg, record.args = f"{record.getMessage()}: not a valid HTTP request", ()
     return True
 
 

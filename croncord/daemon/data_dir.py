@@ -73,8 +73,8 @@ class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
 def removal_of(name: str) -> str:
     """Return what a node says that was removed."""
     return (
-        f"{name} was removed from the cluster. It takes no more work, has forgotten the cluster "
-        "secret, and ends; scripts that run here go on."
+        f"{name} was removed from the cluster. It has deleted its copy of the cluster secret and is shutting down. "
+        "Scripts already running here continue."
     )
 
 
@@ -98,7 +98,7 @@ class DataDir:
         """Raise NodeRemoved on the disk of a node that was removed, ConfigError when half restored."""
         if (self._data_dir / RESTORING).exists():
             raise ConfigError(
-                f"a restore was interrupted on {self._data_dir}, so what it holds is not whole",
+                f"a restore was interrupted, so the data in {self._data_dir} is incomplete",
                 hint="Run `croncord cluster restore` again with the same options.",
             )
         try:
@@ -108,10 +108,10 @@ class DataDir:
         except msgspec.MsgspecError as error:
             raise ConfigError(f"{self._removed_file}: {error}") from None
         raise NodeRemoved(
-            f"{note.name} was removed from its cluster; this disk learned it on {iso_utc(note.at)} "
-            "and cannot take part again",
-            hint=f"To let this machine join as a new node, move {self._data_dir} away, make a "
-            "token on a member (croncord cluster join-token) and start it with --join.",
+            f"{note.name} was removed from its cluster (recorded on {iso_utc(note.at)}) and cannot rejoin with this "
+            "data directory",
+            hint=f"To join as a new node, move {self._data_dir} away, run `croncord cluster join-token` on a member, "
+            "and start this node with --join.",
         )
 
     def secret(self) -> bytes | None:
@@ -166,7 +166,7 @@ class DataDir:
         except OSError as error:
             raise ConfigError(
                 f"{self._identity_file}: {os_error_text(error)}",
-                hint="Run this as the user whose node it is.",
+                hint="Run this command as the user that runs the node.",
             ) from None
         except msgspec.MsgspecError as error:
             raise ConfigError(f"{self._identity_file}: {error}") from None
@@ -182,7 +182,7 @@ class DataDir:
         except (StoreError, ValueError) as error:
             # The start itself says what is wrong with the disk, or that a newer release wrote it; a
             # node that runs needs no name here.
-            log.debug("%s does not tell whose it is: %s", self._data_dir, error)
+            log.debug("cannot read the node name from %s: %s", self._data_dir, error)
             return ""
 
     def keep_identity(self, identity: NodeIdentity) -> None:

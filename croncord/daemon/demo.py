@@ -29,14 +29,14 @@ STOP_SECONDS = 20.0
 SAMPLES: tuple[dict[str, Any], ...] = (
     {
         "name": "heartbeat",
-        "description": "Says every ten seconds where it runs.",
+        "description": "Prints the name of the node it runs on, every ten seconds.",
         "schedule": "*/10 * * * * *",
         "tags": ["demo"],
         "script": 'echo "alive on $CRONCORD_NODE at $(date -u +%T), fence $CRONCORD_FENCE"\n',
     },
     {
         "name": "nightly-report",
-        "description": "A Python script on a schedule with a time zone.",
+        "description": "Runs a Python script every night at 02:30 Berlin time.",
         "schedule": "30 2 * * *",
         "timezone": "Europe/Berlin",
         "tags": ["demo", "report"],
@@ -45,7 +45,7 @@ SAMPLES: tuple[dict[str, Any], ...] = (
     },
     {
         "name": "slow-import",
-        "description": "Takes a minute and a half; watch it live, or kill it.",
+        "description": "Runs for 90 seconds, so you can follow its logs live or kill it.",
         "schedule": "*/3 * * * *",
         "overlap": "skip",
         "tags": ["demo"],
@@ -53,7 +53,7 @@ SAMPLES: tuple[dict[str, Any], ...] = (
     },
     {
         "name": "flaky-sync",
-        "description": "Fails every other time, and is tried again on another node.",
+        "description": "Fails about half of the time and is retried on another node.",
         "schedule": "* * * * *",
         "retries": {"count": 1, "delay_seconds": 5, "other_node": True},
         "tags": ["demo"],
@@ -75,14 +75,13 @@ def add_parser(nouns: Nouns[Any]) -> None:
     """Add the command `demo`."""
     parser = nouns.add_parser(
         "demo",
-        help="a whole cluster on this machine, to try",
-        description="Run a whole cluster on this machine, with sample jobs. Ctrl-C ends it and "
-        "removes everything.",
+        help="run a local demo cluster with sample jobs",
+        description="Run a demo cluster with sample jobs on this host. Press Ctrl-C to stop it and delete its data.",
         epilog="examples:\n  croncord demo\n  croncord demo --nodes 5",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
-        "--nodes", type=at_least_one, default=3, metavar="N", help="how many; default 3"
+        "--nodes", type=at_least_one, default=3, metavar="N", help="number of nodes (default: 3)"
     )
     parser.set_defaults(handler=_demo)
 
@@ -106,7 +105,7 @@ async def run_demo(count: int) -> int:
             await cluster.announce()
             await cluster.watch(ended)
     finally:
-        _say("Stopping; ending what still runs.")
+        _say("Stopping the demo cluster and its running jobs.")
         await cluster.stop()
         shutil.rmtree(directory, ignore_errors=True)
     return 0
@@ -175,14 +174,14 @@ class _DemoCluster:
                         await asyncio.sleep(0.2)
             except TimeoutError:
                 raise NotReady(
-                    f"the nodes did not come up within {START_SECONDS:g} s",
-                    hint=f"Their logs: {self._last_words()}",
+                    f"the demo nodes did not start within {START_SECONDS:g} s",
+                    hint=f"End of their daemon logs: {self._last_words()}",
                 ) from None
 
     async def _all_joined(self, client: Client) -> bool:
         dead = [process for process in self._processes if process.returncode is not None]
         if dead:
-            raise NotReady("a node ended at once", hint=self._last_words())
+            raise NotReady("a demo node exited during startup", hint=self._last_words())
         try:
             nodes = (await client.get("/api/v1/nodes"))["items"]
         except CronCordError:
@@ -206,11 +205,11 @@ class _DemoCluster:
             link = await client.post("/api/v1/signin-link", {})
         _say("")
         _say(f"CronCord is running on {', '.join(self._urls)}")
-        _say(f"Sign in once with   {link['url']}")
+        _say(f"One-time sign-in link:  {link['url']}")
         _say(
-            f"From a terminal     export CRONCORD_URL={self._urls[0]} CRONCORD_TOKEN={self._token}"
+            f"To use the CLI:         export CRONCORD_URL={self._urls[0]} CRONCORD_TOKEN={self._token}"
         )
-        _say("Ctrl-C ends it and leaves nothing behind.")
+        _say("Press Ctrl-C to stop the demo and delete its data.")
 
     async def watch(self, ended: asyncio.Event) -> None:
         """Wait for the signal; say when a node ends, as it does when somebody tries kill -9."""
@@ -224,7 +223,9 @@ class _DemoCluster:
             done, waits = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 if task in names:
-                    _say(f"{names[task]} ended; the others go on as long as they are a majority.")
+                    _say(
+                        f"Node {names[task]} exited. The cluster keeps working while a majority of nodes is up."
+                    )
         for task in waits:
             task.cancel()
 

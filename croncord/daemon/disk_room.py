@@ -40,7 +40,10 @@ class DiskRoom:
         """Give up what is kept; whether there was anything. Any thread may call it."""
         is_there = self._reserve.give_up()
         if is_there:
-            log.error("the disk of %s is full; this node lives on its reserve now", self._data_dir)
+            log.error(
+                "the disk that contains %s is full; this node released its reserved emergency space",
+                self._data_dir,
+            )
         return is_there
 
     async def wait_for_start(self, manager: ServiceManager) -> None:
@@ -50,10 +53,14 @@ class DiskRoom:
             if not manager.is_there:
                 raise refusal
             if not is_told:
-                log.error("%s. %s The start waits for that.", refusal.message, refusal.hint)
+                log.error(
+                    "%s. %s The node will start when there is enough space.",
+                    refusal.message,
+                    refusal.hint,
+                )
                 is_told = True
             manager.starting(10 * LOOK_SECONDS)
-            manager.status(f"waits: {refusal.message}")
+            manager.status(f"waiting: {refusal.message}")
             await asyncio.sleep(LOOK_SECONDS)
 
     def _refusal(self) -> StoreError | None:
@@ -64,9 +71,9 @@ class DiskRoom:
         if self._reserve.give_up() and free_bytes(self._data_dir) >= needed:
             return None
         return StoreError(
-            f"The disk of {self._data_dir} is full: {free_bytes(self._data_dir) >> 10} KiB are left, and "
-            f"a start needs {needed >> 10}",
-            hint=f"Make room there; `du -xh -d 2 {self._data_dir}` shows what this node takes.",
+            f"The disk that contains {self._data_dir} is full: {free_bytes(self._data_dir) >> 10} KiB are free, but "
+            f"the node needs {needed >> 10} KiB to start",
+            hint=f"Free up disk space. Run `du -xh -d 2 {self._data_dir}` to see what this node uses.",
         )
 
     async def keep(self) -> None:
@@ -84,7 +91,7 @@ class DiskRoom:
         fallback = str(self._data_dir)
         place = str(next(usable_temp_dirs(), fallback))
         if place == fallback != tempfile.tempdir:
-            log.warning("no temporary directory is writable and has room; using %s", place)
+            log.warning("no writable temporary directory has free space; using %s", place)
         tempfile.tempdir = place
 
 

@@ -29,7 +29,7 @@ _CONFLICT = 409
 
 
 class _Refused(Exception):
-    """A node said no; `is_final` when asking again cannot help."""
+    """A node rejected the join request; `status` is the HTTP status of its response."""
 
     def __init__(self, message: str, *, hint: str, status: int) -> None:
         super().__init__(message)
@@ -69,12 +69,12 @@ class Joiner:
                         is_early = self._clock.monotonic() < give_up_at
                         if refusal.status != _CONFLICT or not is_early:
                             raise ConfigError(
-                                f"the cluster did not let this node in: {refusal.message}",
+                                f"the cluster rejected this node's join request: {refusal.message}",
                                 hint=refusal.hint,
                             ) from None
-                        self._tell(f"{url}: {refusal.message}; asking again")
+                        self._tell(f"{url}: {refusal.message}; retrying")
                     except (aiohttp.ClientError, OSError) as error:
-                        self._tell(f"{url} {_complaint(error)}; asking again")
+                        self._tell(f"{url} {_complaint(error)}; retrying")
                     except CronCordError as error:
                         raise ConfigError(f"{url}: {error.message}", hint=error.hint) from None
                 await self._clock.sleep(RETRY_SECONDS)
@@ -99,10 +99,8 @@ class Joiner:
 
 def _complaint(error: Exception) -> str:
     if isinstance(error, OSError):
-        return f"does not answer: {os_error_text(error)}"
-    return (
-        f"does not answer as a node does; --join takes its web address, port {HTTP_PORT} by default"
-    )
+        return f"is not responding: {os_error_text(error)}"
+    return f"did not respond like a CronCord node (--join takes a node's HTTP URL, port {HTTP_PORT} by default)"
 
 
 class _Problem(msgspec.Struct):
@@ -118,5 +116,5 @@ def _problem(body: bytes, status: int) -> tuple[str, str]:
         told = _Problem()
     if told.detail:
         return told.detail, told.hint
-    wrong = f"it answered with status {status}"
-    return wrong, "Check that --join names a CronCord node of this version."
+    wrong = f"the server responded with HTTP status {status}"
+    return wrong, "Check that --join points to a node that runs this version of CronCord."

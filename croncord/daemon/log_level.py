@@ -61,9 +61,9 @@ class LevelInForce:
         if level != self._in_force:
             self._in_force = level
             logging.getLogger().setLevel(level.upper())
-            why = "as was asked" if agreed else "as in the settings"
+            why = "set at runtime" if agreed else "from the configuration"
             log.log(
-                max(logging.INFO, logging.getLogger().level), "the log level is %s, %s", level, why
+                max(logging.INFO, logging.getLogger().level), "the log level is %s (%s)", level, why
             )
         if not agreed or left is None:
             return None

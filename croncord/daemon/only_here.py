@@ -42,18 +42,18 @@ class OnlyHere:
     async def check(self) -> None:
         """Raise Conflict when something would be lost with this node's stores."""
         for days, ask, what in (
-            (await self._ledger.days(), self._peers.ledger_days, "rows"),
-            (await self._audit.days(), self._peers.audit_days, "entries of the audit trail"),
+            (await self._ledger.days(), self._peers.ledger_days, "run records"),
+            (await self._audit.days(), self._peers.audit_days, "audit log entries"),
         ):
             if lacking := await self._lacking(days, ask):
                 raise Conflict(
-                    f"no other node has all {what} of {min(lacking)}",
-                    hint="The others take them as soon as they can.",
+                    f"no other node has a complete copy of the {what} for {min(lacking)}",
+                    hint="The other nodes copy them automatically.",
                 )
         if keys := await self._outputs():
             raise Conflict(
-                f"{len(keys)} outputs are on no other node, such as that of run {keys[0].run_id}",
-                hint="The others copy them as soon as they can.",
+                f"{len(keys)} run logs exist only on this node, for example the log of run {keys[0].run_id}",
+                hint="The other nodes copy them automatically.",
             )
 
     async def _lacking(self, own: _Days, ask: Callable[[str], Awaitable[_Days]]) -> set[str]:

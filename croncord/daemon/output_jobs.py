@@ -83,26 +83,28 @@ class OutputParts:
         """Return what metrics tell about outputs."""
         return (
             gauge(
-                "croncord_output_copies", "Whole outputs on this node", self._local.count_whole()
+                "croncord_output_copies",
+                "Number of complete run logs stored on this node",
+                self._local.count_whole(),
             ),
             gauge(
                 "croncord_output_copies_missing",
-                "Copies of ended runs' output that this node should have and is still fetching",
+                "Number of logs of finished runs that this node should store and is still fetching",
                 self._keeper.missing(),
             ),
             gauge(
                 "croncord_output_unconfirmed_bytes",
-                "Bytes printed by this node's running scripts that no majority has on disk",
+                "Bytes of logs from this node's running scripts that a quorum has not yet written to disk",
                 self._confirming.unconfirmed_bytes(),
             ),
             gauge(
                 "croncord_output_damaged",
-                "Outputs found damaged on this node's disk and not mended yet",
+                "Number of corrupted run logs on this node's disk that are not repaired yet",
                 len(self._local.damaged),
             ),
             counter(
                 "croncord_output_dropped_bytes_total",
-                "Bytes of output dropped since the start because there was no room for them",
+                "Bytes of run logs dropped for lack of disk space since this node started",
                 [({}, self._local.dropped_bytes)],
             ),
         )

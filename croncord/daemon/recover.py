@@ -14,7 +14,6 @@ import msgspec
 from croncord.cli import cluster
 from croncord.cli.output import say
 from croncord.cli.parser import Nouns
-from croncord.cli.words import plural
 from croncord.config import Settings, load_settings
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of
@@ -27,11 +26,14 @@ from croncord.raft.membership import last_entry, stand_alone, voters_of
 _EXAMPLE = """example:
   croncord cluster recover --data-dir /var/lib/croncord --name n1
 
-It asks the other members first, and refuses while those that answer make a majority with this node.
+The command first contacts the other members. It fails if this node and the members that respond
+form a majority of the voters.
 
-Run it on ONE stopped node, the one whose last entry is the newest: look on each survivor first
-(without answering the question, nothing is changed). Then start that node as always, and let the
-others join it with empty data directories: croncord cluster join-token."""
+Run it on only ONE stopped node: the surviving node with the newest Raft entry. To see a node's
+last entry, run the command there and do not confirm the prompt; nothing is changed.
+
+After the recovery, start that node normally. Then join the other nodes to it with empty data
+directories (see `croncord cluster join-token`)."""
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -39,16 +41,18 @@ def add_parser(nouns: Nouns[Any]) -> None:
     verbs = cluster.add_parser(nouns)
     verb = verbs.add_parser(
         "recover",
-        help="on a stopped node: go on alone when a majority of the nodes is lost for good",
-        description="Make this stopped node the only voter, when a majority is lost for good.",
+        help="recover from permanent loss of quorum (run on a stopped node)",
+        description="Make this stopped node the only voter after a majority of voters is permanently lost.",
         epilog=_EXAMPLE,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     verb.set_defaults(handler=recover)
-    verb.add_argument("--config", type=Path, metavar="FILE", help="the TOML file of `serve`")
-    verb.add_argument("--data-dir", metavar="DIR", help="as for `serve`")
-    verb.add_argument("--name", help="this node's name; the data directory has it")
-    verb.add_argument("--yes", action="store_true", help="do not ask")
+    verb.add_argument(
+        "--config", type=Path, metavar="FILE", help="TOML configuration file, as for `serve`"
+    )
+    verb.add_argument("--data-dir", metavar="DIR", help="data directory, as for `serve`")
+    verb.add_argument("--name", help="name of this node (default: read from the data directory)")
+    verb.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     add_restore(verbs)
 
 
@@ -65,14 +69,17 @@ def recover(args: argparse.Namespace) -> int:
         voters = frozenset(voters_of(settings.data_dir, settings.name))
         others = sorted(voters - {settings.name})
         if not others:
-            say(f"{settings.name} is the only voter already: start it.")
+            say(f"{settings.name} is already the only voter. Start it normally.")
             return 0
         alive = asyncio.run(look_for(_addresses(settings, standing)))
         check_majority_is_lost(settings.name, voters, alive)
         index, term = last_entry(settings.data_dir)
         say(_warning(settings.name, others, index, term))
         if not args.yes and not _is_confirmed(settings.name):
-            raise Conflict("nothing was changed", hint="Type the node's name, or give --yes.")
+            raise Conflict(
+                "recovery was not confirmed; nothing was changed",
+                hint="Type the node's name at the prompt, or use --yes.",
+            )
         stand_alone(settings.data_dir, settings.name)
         record = standing.record()
         kept = {name: raft for name, raft in record.members.items() if name not in others}
@@ -82,8 +89,8 @@ def recover(args: argparse.Namespace) -> int:
             )
         )
     say(
-        f"{settings.name} is the only voter now. Start it as always, then let the others join it "
-        "with empty data directories."
+        f"{settings.name} is now the only voter. Start it normally, then join the other nodes to it with empty data "
+        "directories."
     )
     return 0
 
@@ -97,17 +104,18 @@ def _addresses(settings: Settings, standing: DataDir) -> dict[str, str]:
 
 def _warning(name: str, others: list[str], index: int, term: int) -> str:
     lost = ", ".join(others)
-    return f"""{name} will go on without {lost}, for good.
+    return f"""{name} will continue without {lost}. This cannot be undone.
 
-  Its last entry is number {index} of term {term}. Whatever {lost} had agreed on after
-  that is lost: changes of jobs, launches, results. Ticks of that time may be launched again.
-  What {name} holds becomes agreed, also what was never confirmed to anybody.
-  {plural(len(others), "disk")} must never be used again. New machines can join later.
+  The last Raft entry on {name} is number {index}, term {term}. Anything that {lost} committed
+  after that entry is lost: job changes, run starts and results. Runs that were scheduled in that
+  period may run again.
+  Every entry on {name} becomes committed, including changes that were never confirmed to a client.
+  Never reuse the existing data of {lost}. New nodes can join later.
 
-If {lost} can still be started, start {"it" if len(others) == 1 else "them"} instead."""
+If you can still start {lost}, do that instead."""
 
 
 def _is_confirmed(name: str) -> bool:
-    sys.stdout.write(f"\nType {name} to go on: ")
+    sys.stdout.write(f"\nType {name} to continue: ")
     sys.stdout.flush()
     return sys.stdin.readline().strip() == name

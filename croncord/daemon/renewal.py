@@ -103,7 +103,7 @@ class Renewal:
                 log.info("the log level is %s", settings.log_level)
                 self._on_log_level(settings.log_level)
             except CronCordError as error:
-                log.error("the settings were not read again: %s", _told(error))  # noqa: TRY400
+                log.error("could not reload the configuration: %s", _told(error))  # noqa: TRY400
 
     def _read_certificate(self) -> None:
         if self._tls is None:
@@ -111,16 +111,19 @@ class Renewal:
         try:
             self._tls.reload(self._clock.now())
             leave_authority(self._data_dir, self._tls)
-            log.info("new connections use the certificate that ends %s", self._tls.expires_at)
+            log.info(
+                "reloaded the TLS certificate for new connections; it expires at %s",
+                self._tls.expires_at,
+            )
         except ConfigError as error:
-            log.error("the certificate in use is kept: %s", _told(error))  # noqa: TRY400
+            log.error("could not reload the TLS certificate; keeping the old one: %s", _told(error))  # noqa: TRY400
 
     def figures(self) -> Iterable[Family]:
         """Return how long the certificate is good for; nothing without one."""
         if self._tls is None:
             return ()
         left = self._tls.seconds_left(self._clock.now())
-        about = "Seconds until this node's certificate ends"
+        about = "Seconds until this node's TLS certificate expires"
         return [gauge("croncord_certificate_expires_seconds", about, left)]
 
     async def watch_age(self) -> None:
@@ -133,7 +136,8 @@ class Renewal:
         left = self._tls.seconds_left(self._clock.now()) if self._tls else WARN_SECONDS
         if self._tls is not None and left < WARN_SECONDS:
             log.warning(
-                "%s %s; renew it with croncord cluster init-tls --renew, then send HUP",
+                "the TLS certificate %s %s; renew it with `croncord cluster init-tls --renew`, then send SIGHUP to "
+                "the node",
                 self._tls.files.cert,
                 "has expired" if left < 0 else f"expires in {left / _DAY_SECONDS:.0f} days",
             )

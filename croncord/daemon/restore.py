@@ -35,56 +35,71 @@ from croncord.state.state import ClusterState
 
 _EXAMPLE = """examples:
   croncord cluster restore croncord.backup --dry-run
-      what is in the file, and whether it is whole; changes nothing
+      verify the backup and show its contents without changing anything
   croncord cluster restore croncord.backup --config /etc/croncord/croncord.toml
-      on ONE stopped node with an empty data directory; then start it, and after it the other
-      nodes, with empty data directories too
+      restore on only ONE stopped node with an empty data directory; then start that node, followed
+      by the other nodes, also with empty data directories
 
-Ticks that were due between the backup and the restore get a row that says so and are not launched;
-runs that were open are closed as lost or skipped. Everybody signs in again; API tokens stay valid.
-Never let the old cluster and the restored one run at the same time: both would launch the same jobs."""
+Runs that were scheduled between the backup and the restore are recorded as skipped and do not
+start. Runs that were active at the time of the backup are marked as lost or skipped. All users
+must sign in again. API tokens stay valid.
+
+Never run the old cluster and the restored cluster at the same time: both would run the same jobs."""
 
 
 def add_restore(verbs: Verbs[Any]) -> None:
     """Add the verb `restore`."""
     verb = verbs.add_parser(
         "restore",
-        help="on a stopped node with an empty disk: begin a new cluster with a backup",
-        description="Make the first node of a new cluster from a backup.",
+        help="restore a backup into a new cluster (run on a stopped node with an empty data directory)",
+        description="Create the first node of a new cluster from a backup.",
         epilog=_EXAMPLE,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     verb.set_defaults(handler=restore)
     add = verb.add_argument
-    add("file", type=Path, metavar="FILE", help="what `cluster backup` wrote")
-    add("--dry-run", action="store_true", help="say what is in the file and change nothing")
-    add("--config", type=Path, metavar="FILE", help="the TOML file of `serve`")
-    add("--data-dir", metavar="DIR", help="as for `serve`")
-    add("--name", help="this node's name, as for `serve`; default: the host name")
-    add("--http", metavar="HOST:PORT", help="as for `serve`")
-    add("--raft", metavar="HOST:PORT", help="as for `serve`")
-    add("--peer", action="append", metavar="NAME=RAFT_ADDR,HTTP_URL", help="as for `serve`")
-    add("--secret-file", metavar="FILE", help="as for `serve`: the secret of the new cluster")
+    add("file", type=Path, metavar="FILE", help="backup file created by `cluster backup`")
+    add(
+        "--dry-run",
+        action="store_true",
+        help="verify the backup and show its contents without restoring",
+    )
+    add("--config", type=Path, metavar="FILE", help="TOML configuration file, as for `serve`")
+    add("--data-dir", metavar="DIR", help="data directory, as for `serve`")
+    add("--name", help="name of this node, as for `serve` (default: the host name)")
+    add("--http", metavar="HOST:PORT", help="HTTP listen address, as for `serve`")
+    add("--raft", metavar="HOST:PORT", help="Raft listen address, as for `serve`")
+    add(
+        "--peer",
+        action="append",
+        metavar="NAME=RAFT_ADDR,HTTP_URL",
+        help="initial member of the new cluster, as for `serve`; repeatable",
+    )
+    add("--secret-file", metavar="FILE", help="file with the new cluster's secret, as for `serve`")
     add(
         "--old-secret-file",
         type=Path,
         metavar="FILE",
-        help="the secret of the cluster that was backed up, when the new cluster has another one: "
-        "its secrets are sealed anew",
+        help="file with the old cluster's secret, if the new cluster uses a different one; stored secrets are "
+        "re-encrypted",
     )
     add(
         "--without-secrets",
         action="store_true",
-        help="go on though the cluster secret is lost: each secret must be set again",
+        help="restore even though the old cluster secret is lost; you must set every stored secret again",
     )
     add(
         "--catch-up",
         action="store_true",
-        help="let each job's misfire policy decide about ticks since the backup; what the old "
-        "cluster launched after the backup may then be launched again",
+        help="apply each job's misfire policy to runs scheduled since the backup; runs that the old cluster started "
+        "after the backup may run again",
     )
-    add("--paused", action="store_true", help="launch nothing until `croncord cluster resume`")
-    add("--json", action="store_true", help="print JSON, for programs")
+    add(
+        "--paused",
+        action="store_true",
+        help="restore the cluster paused: no runs start until `croncord cluster resume`",
+    )
+    add("--json", action="store_true", help="print the result as JSON")
 
 
 def restore(args: argparse.Namespace) -> int:
@@ -103,8 +118,8 @@ def restore(args: argparse.Namespace) -> int:
         used = used_parts(settings.data_dir)
         if used:
             raise Conflict(
-                f"{settings.data_dir} is in use: it holds {', '.join(used)}",
-                hint="A restore needs an empty data directory: stop the node and move this one away.",
+                f"the data directory {settings.data_dir} is not empty: it contains {', '.join(used)}",
+                hint="A restore needs an empty data directory. Stop the node and move this directory away.",
             )
         sealed = _with_readable_secrets(args, settings, state)
         (settings.data_dir / RESTORING).touch(mode=0o600)
@@ -142,13 +157,13 @@ def _with_readable_secrets(
     readable = {vault.key_id for vault in (old, own) if vault is not None}
     closed = [secret.name for secret in state.secrets.values() if secret.key_id not in readable]
     if closed and not args.without_secrets:
-        given = "the cluster secret given here is another one" if known else "none is given"
+        given = "you specified a different one" if known else "you did not specify it"
         raise ConfigError(
-            f"{plural(len(closed), 'secret')} of the backup ({', '.join(closed[:5])}) cannot be "
-            f"opened: they are sealed with the old cluster's secret, and {given}",
-            hint="Give that one with --secret-file (or put it into DATA_DIR/cluster.secret, mode "
-            "0600), or with --old-secret-file when the new cluster has another; if it is lost, "
-            "--without-secrets restores the rest.",
+            f"cannot decrypt {plural(len(closed), 'secret')} in the backup ({', '.join(closed[:5])}): the old "
+            f"cluster's secret is required, and {given}",
+            hint="Pass the old cluster's secret with --secret-file (or put it in DATA_DIR/cluster.secret, mode "
+            "0600). If the new cluster uses a different secret, pass the old one with --old-secret-file. If it "
+            "is lost, use --without-secrets to restore everything else.",
         )
     own = own or SecretVault(standing.make_secret())
     if old is not None and old.key_id != own.key_id:
@@ -234,19 +249,22 @@ def _say_found(args: argparse.Namespace, header: Header, reader: BackupReader) -
     if args.json:
         say_json({"file": str(args.file), **described(header, reader)})
         return
-    say(f"{args.file} is whole. Nothing was changed.")
+    say(f"The backup {args.file} is intact. Nothing was changed.")
     say_backup(header, reader)
 
 
 def _say_done(
     settings: Settings, header: Header, reader: BackupReader, done: dict[str, Any]
 ) -> None:
-    say(f"{settings.data_dir} holds the first node of a new cluster, {settings.name}.")
+    say(
+        f"Restored the backup to {settings.data_dir} as {settings.name}, the first node of a new cluster."
+    )
     say_backup(header, reader)
     say(
-        f"{plural(done['lost'], 'run')} that ran then: lost; {done['not_launched']} that waited: not "
-        f"launched. {plural(done['skipped'], 'tick')} between the backup and now: skipped."
+        f"Marked {plural(done['lost'], 'running run')} as lost and closed "
+        f"{plural(done['not_launched'], 'queued run')}. Skipped {plural(done['skipped'], 'scheduled run')} between "
+        "the backup and now."
     )
     others = [peer.name for peer in settings.peers if peer.name != settings.name]
-    join = ", ".join(others) if others else "others (croncord cluster join-token)"
-    note(f"Start {settings.name} as always. Then start {join} with empty data directories.")
+    join = ", ".join(others) if others else "the other nodes (see `croncord cluster join-token`)"
+    note(f"Start {settings.name} normally. Then start {join} with empty data directories.")

@@ -52,7 +52,7 @@ async def become_worker(
 
     await _repeat(check, clock)
     probe.withheld = "about to become a worker"
-    log.info("this node takes no new runs, and becomes a worker when those that it has are over")
+    log.info("this node accepts no new runs and will become a worker when its active runs finish")
     await agent.finish()
     await _repeat(change, clock)
 
@@ -66,7 +66,9 @@ async def _repeat(step: Callable[[], Awaitable[None]], clock: Clock) -> None:
         except CronCordError as error:
             if error.message != told:
                 told = error.message
-                log.warning("this node is no worker yet: %s. %s", error.message, error.hint)
+                log.warning(
+                    "this node cannot become a worker yet: %s. %s", error.message, error.hint
+                )
             await clock.sleep(RETRY_SECONDS)
         else:
             return

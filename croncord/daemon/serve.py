@@ -30,25 +30,26 @@ _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 
 _EXAMPLES = """examples:
   croncord serve
-      a cluster of one, on this machine only
+      run a single-node cluster that listens on localhost only
   croncord serve --http 10.0.0.1:8470 --raft 10.0.0.1:8471 --secret-file secret
-      a cluster of one that other machines can join
+      run a single-node cluster that other nodes can join
   CRONCORD_JOIN_TOKEN=join_… croncord serve --join http://10.0.0.1:8470
-      a further node; `croncord cluster join-token` on a member prints this line
+      join an existing cluster; `croncord cluster join-token` on a member prints this command
   croncord serve --name n1 --http 10.0.0.1:8470 --raft 10.0.0.1:8471 --secret-file secret \\
       --peer n1=10.0.0.1:8471,http://10.0.0.1:8470 \\
       --peer n2=10.0.0.2:8471,http://10.0.0.2:8470 \\
       --peer n3=10.0.0.3:8471,http://10.0.0.3:8470
-      one node of three; the others get the same --peer list and their own --name
+      run one of three nodes; start the others with the same --peer list and their own --name
   croncord serve --http 10.0.0.1:8470 … --print-unit >/etc/systemd/system/croncord.service
-      the same after every boot, once `systemctl enable --now croncord` was said
+      install a systemd unit; then run `systemctl enable --now croncord` to start it now and at boot
 
-Every option is also read from CRONCORD_<NAME> in the environment and from the TOML file of
---config; a flag wins over the environment, that over the file.
+You can also set options with CRONCORD_<NAME> environment variables or in the TOML file passed to
+--config. Flags override environment variables, which override the file.
 
-TERM and INT hand leadership over, stop taking work, leave running jobs to the next start, and
-end with status 0. HUP reads the certificate and the log level again. Starting again is in vain
-after status 78 (wrong settings) and 79 (this node was removed from its cluster)."""
+On SIGTERM or SIGINT, the node transfers leadership, stops accepting runs and exits with status 0.
+Running jobs continue, and the node picks them up again when it restarts. SIGHUP reloads the TLS
+certificate and the log level. Restarting does not help after exit status 78 (invalid
+configuration) or 79 (this node was removed from its cluster)."""
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -62,131 +63,190 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     parser.set_defaults(handler=_serve)
     add = parser.add_argument
-    add("--config", type=Path, metavar="FILE", help="TOML file with any of these settings")
-    add("--name", help="this node's name; default: that of --data-dir, at first the host name")
-    add("--data-dir", metavar="DIR", help="default: $XDG_STATE_HOME/croncord or /var/lib/croncord")
-    add("--http", metavar="HOST:PORT", help="web pages and API; default 127.0.0.1:8470")
-    add("--raft", metavar="HOST:PORT", help="consensus between nodes; default 127.0.0.1:8471")
-    add("--advertise-http", metavar="URL", help="how others reach the web address")
-    add("--advertise-raft", metavar="HOST:PORT", help="how others reach the Raft address")
+    add(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="TOML configuration file with any of these settings",
+    )
+    add(
+        "--name",
+        help="name of this node (default: the name stored in the data directory, or the host name on first start)",
+    )
+    add(
+        "--data-dir",
+        metavar="DIR",
+        help="data directory (default: $XDG_STATE_HOME/croncord, or /var/lib/croncord for root)",
+    )
+    add(
+        "--http",
+        metavar="HOST:PORT",
+        help="listen address for the web UI and HTTP API (default: 127.0.0.1:8470)",
+    )
+    add(
+        "--raft",
+        metavar="HOST:PORT",
+        help="listen address for Raft traffic between nodes (default: 127.0.0.1:8471)",
+    )
+    add(
+        "--advertise-http",
+        metavar="URL",
+        help="URL at which other nodes and browsers reach this node",
+    )
+    add(
+        "--advertise-raft",
+        metavar="HOST:PORT",
+        help="Raft address at which other nodes reach this node",
+    )
     add(
         "--public-url",
         metavar="URL",
-        help="where people reach the cluster, perhaps through a proxy; one node tells all others",
+        help="URL at which users reach the cluster, for example through a reverse proxy; setting it on one node "
+        "applies it to the whole cluster",
     )
     add(
         "--trusted-proxy",
         action="append",
         dest="trusted_proxies",
         metavar="ADDRESS",
-        help="an address or network of proxies that say where a request comes from; repeatable",
+        help="IP address or network of a reverse proxy whose forwarded headers are trusted; repeatable",
     )
     add(
         "--peer",
         action="append",
         metavar="NAME=RAFT_ADDR,HTTP_URL",
-        help="a member of the initial group; repeat for each, this node included",
+        help="initial member of the cluster; repeat for every member, including this node",
     )
     add(
         "--join",
         action="append",
         metavar="URL",
-        help="join the cluster of this member; repeat for more. Needed once: the disk remembers",
+        help="URL of a member of the cluster to join; repeatable; only needed on first start",
     )
     add(
         "--join-token-file",
         metavar="FILE",
-        help="what `croncord cluster join-token` printed; or in CRONCORD_JOIN_TOKEN",
+        help="file with a token from `croncord cluster join-token` (or set CRONCORD_JOIN_TOKEN)",
     )
     add(
         "--secret-file",
         metavar="FILE",
-        help="the cluster secret, the same on every node; without it "
-        "a node makes one in its data directory, or gets it when it joins",
+        help="file with the cluster secret, which must be the same on every node (default: the node generates one "
+        "in its data directory, or receives it when it joins)",
     )
     add(
         "--accept-secret-file",
         metavar="FILE",
-        help="a second cluster secret that others may use, while the secret is being changed",
+        help="file with a second cluster secret to accept from other nodes during secret rotation",
     )
-    add("--tls-cert", metavar="FILE", help="this node's certificate; HTTP becomes HTTPS")
-    add("--tls-key", metavar="FILE", help="its key, readable by its owner only")
-    add("--tls-ca", metavar="FILE", help="the authority that signed all nodes' certificates")
+    add("--tls-cert", metavar="FILE", help="this node's TLS certificate; enables HTTPS")
+    add(
+        "--tls-key",
+        metavar="FILE",
+        help="private key of the certificate; must be readable only by its owner",
+    )
+    add("--tls-ca", metavar="FILE", help="certificate of the CA that signed all node certificates")
     add(
         "--tls-mode",
         choices=["require", "allow"],
-        help="allow: others may still speak without TLS, while a cluster moves to it; "
-        "default require",
+        help="use allow to also accept connections without TLS while you migrate a cluster to TLS (default: require)",
     )
     add(
         "--bootstrap-token-file",
         metavar="FILE",
-        help="on the very first start its content becomes an admin API token",
+        help="file whose content becomes an admin API token on the very first start",
     )
     add(
         "--role",
         choices=get_args(NodeRole),
-        help="default auto; a worker only runs jobs, and needs no address that others can reach",
+        help="role of this node; a worker only runs jobs and needs no inbound connections (default: auto)",
     )
-    add("--label", action="append", metavar="KEY=VALUE", help="for targets of jobs; repeatable")
+    add(
+        "--label",
+        action="append",
+        metavar="KEY=VALUE",
+        help="node label that jobs can target; repeatable",
+    )
     add(
         "--output-bytes",
         type=int,
         metavar="N",
-        help="room for the output of runs on this node's disk; default: half of the file system",
+        help="disk space for run logs on this node, in bytes (default: half of the file system)",
     )
     add(
         "--notify-command",
         action="append",
         metavar="NAME=PATH",
-        help="a program that notices may be given to on this node; repeatable",
+        help="program that notification channels may run on this node; repeatable",
     )
     _add_oidc_options(parser)
-    add("--max-runs", type=int, metavar="N", help="runs at once on this node; 0 is no limit")
-    add("--log-level", choices=["debug", "info", "warning", "error"], help="default info")
-    add("--log-format", choices=["text", "json"], help="default text")
+    add(
+        "--max-runs",
+        type=int,
+        metavar="N",
+        help="maximum number of concurrent runs on this node; 0 means no limit",
+    )
+    add(
+        "--log-level",
+        choices=["debug", "info", "warning", "error"],
+        help="daemon log level (default: info)",
+    )
+    add("--log-format", choices=["text", "json"], help="daemon log format (default: text)")
     add(
         "--check-config",
         action="store_true",
-        help="start nothing, say whether a node could start, or be restarted, with these settings: "
-        "looks at the files they name, the data directory and the ports",
+        help="check whether a node can start or restart with these settings, then exit; checks the configured "
+        "files, the data directory and the ports",
     )
-    add("--json", action="store_true", help="with --check-config: print JSON, for programs")
+    add("--json", action="store_true", help="with --check-config, print the result as JSON")
     add(
         service_unit.OPTION,
         action="store_true",
-        help="start nothing, print a systemd unit that runs this command line here and as this user",
+        help="print a systemd unit that runs this command line in the current directory as the current user, then "
+        "exit",
     )
 
 
 def _add_oidc_options(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument_group("signing in with OpenID Connect").add_argument
-    add("--oidc-issuer", metavar="URL", help="the provider, as it names itself")
-    add("--oidc-client-id", metavar="ID", help="what the provider calls this cluster")
-    add("--oidc-client-secret-file", metavar="FILE", help="its secret there, if it has one")
-    add("--oidc-name", metavar="NAME", help="what people call the provider; default: its host")
+    add = parser.add_argument_group("single sign-on (SSO) with OpenID Connect").add_argument
+    add("--oidc-issuer", metavar="URL", help="issuer URL of the identity provider")
+    add("--oidc-client-id", metavar="ID", help="client ID of this cluster at the identity provider")
+    add(
+        "--oidc-client-secret-file",
+        metavar="FILE",
+        help="file with the client secret, if there is one",
+    )
+    add(
+        "--oidc-name",
+        metavar="NAME",
+        help="display name of the identity provider (default: its host name)",
+    )
     add(
         "--oidc-scope",
         action="append",
         metavar="SCOPE",
-        help="what to ask for; repeatable; default openid, profile and email",
+        help="scope to request; repeatable (default: openid, profile and email)",
     )
     add(
         "--oidc-name-claim",
         metavar="CLAIM",
-        help="which claim is the user's name; default preferred_username, else email",
+        help="claim that contains the user name (default: preferred_username, then email)",
     )
-    add("--oidc-groups-claim", metavar="CLAIM", help="which one has their groups; default groups")
+    add(
+        "--oidc-groups-claim",
+        metavar="CLAIM",
+        help="claim that contains the user's groups (default: groups)",
+    )
     add(
         "--oidc-group",
         action="append",
         metavar="GROUP=ROLE[:TAG,…]",
-        help="what a group may do, by choice only to jobs with those tags; repeatable",
+        help="grant a role to a group, optionally only for jobs with the given tags; repeatable",
     )
     add(
         "--oidc-default-role",
         choices=["none", *get_args(Role)],
-        help="role of everybody who signs in there; default none: only those groups come in",
+        help="role for every SSO user (default: none, so only members of an --oidc-group can sign in)",
     )
 
 
@@ -259,7 +319,7 @@ def _check_config(args: argparse.Namespace) -> int:
         told = [{"message": each.message, "hint": each.hint} for each in found]
         say_json({"can_start": not found, "errors": told})
     elif not found:
-        say("A node can start with these settings.")
+        say("The configuration is valid. A node can start with these settings.")
     else:
         for each in found:
             report(each)

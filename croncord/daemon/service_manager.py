@@ -98,7 +98,7 @@ class ServiceManager:
         except OSError as error:
             if not self._cannot_be_told:
                 self._cannot_be_told = True
-                log.warning("the service manager cannot be told %s: %s", lines[0], error)
+                log.warning("cannot send %s to the service manager: %s", lines[0], error)
             return False
         self._cannot_be_told = False
         return True

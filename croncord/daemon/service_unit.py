@@ -20,7 +20,7 @@ _UNIT: Final = """[Unit]
 Description=CronCord node
 After=network-online.target time-sync.target nss-user-lookup.target
 Wants=network-online.target
-# It is tried again for ever: a scheduler that stays down because it failed five times is none.
+# Disable the start rate limit, so that the scheduler does not stay down after five failures.
 StartLimitIntervalSec=0
 
 [Service]
@@ -33,17 +33,17 @@ User={user}
 WorkingDirectory={directory}
 {environment}Restart=always
 RestartSec=2
-# Trying again does not help where the settings are wrong, nor on the disk of a removed node.
+# Do not restart if the configuration is invalid or the node was removed from its cluster.
 RestartPreventExitStatus={wrong_settings} {removed}
 SuccessExitStatus={removed}
 TimeoutStopSec=60
-# Scripts outlive the daemon, and its next start adopts them.
+# Running jobs survive a restart of the daemon, which then picks them up again.
 KillMode=process
 Delegate=yes
 DelegateSubgroup=daemon
 OOMPolicy=continue
 TasksMax=infinity
-# The daemon raises its own limit; scripts begin with the lower one, which select(2) needs.
+# The daemon raises its own limit. Jobs start with the lower limit, which select(2) requires.
 LimitNOFILE=1024:65536
 UMask=0077
 

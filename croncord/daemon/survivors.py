@@ -38,20 +38,19 @@ def check_majority_is_lost(own: str, voters: frozenset[str], alive: Mapping[str,
     """Raise Conflict when the cluster works, or would as soon as this node is started."""
     if led := sorted(name for name, is_ready in alive.items() if is_ready):
         raise Conflict(
-            f"the cluster works: {_list(led)}, and a leader is known there; nothing was changed",
-            hint=f"Start {own} as always: it takes part again by itself. If its disk is of no use, "
-            f"run `croncord node remove {own}` there and let it join with an empty data directory.",
+            f"the cluster is working and has a leader ({_list(led)}); nothing was changed",
+            hint=f"Start {own} normally and it will rejoin automatically. If its data is unusable, run `croncord "
+            f"node remove {own}` on a running node, then join it again with an empty data directory.",
         )
     there = sorted(voters & alive.keys())
     majority = len(voters) // 2 + 1
     if len(there) + 1 >= majority:
         raise Conflict(
-            f"{_list(there)}, and with {own} that is a majority of the {len(voters)} voters; nothing "
-            "was changed",
-            hint=f"Start {own} as always. If the disk of a node that answers is of no use, stop that "
-            "node first.",
+            f"quorum is not lost: {_list(there)}, which together with {own} is a majority of the {len(voters)} "
+            "voters; nothing was changed",
+            hint=f"Start {own} normally. If one of the responding nodes has unusable data, stop that node first.",
         )
 
 
 def _list(names: list[str]) -> str:
-    return f"{', '.join(names)} {'answers' if len(names) == 1 else 'answer'}"
+    return f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} responding"

@@ -44,10 +44,10 @@ def check_backup(path: Path, tell: Tell) -> tuple[ClusterState, BackupReader]:
     try:
         state, _requests = decode_image(_state_parts(_frames(path, reader, tell, "checking")))
     except ValueError as error:
-        version = reader.header.version if reader.header else "another version"
+        version = reader.header.version if reader.header else "(unknown version)"
         raise StoreError(
-            f"{path} cannot be read by this version: {error}",
-            hint=f"CronCord {version} wrote it; restore it with that version or a later one.",
+            f"this version of CronCord cannot read {path}: {error}",
+            hint=f"The backup was created by CronCord {version}. Restore it with that version or a later one.",
         ) from None
     return state, reader
 
@@ -170,8 +170,8 @@ class Unpacking:
                 waiting = []
         await self.keep(waiting)
         done = (
-            f"backup of {header.node} at entry {header.index}; {restoring.lost} runs lost, "
-            f"{restoring.not_launched} not launched, {restoring.ticks} ticks skipped"
+            f"backup of {header.node} at Raft entry {header.index}; {restoring.lost} runs lost, "
+            f"{restoring.not_launched} not started, {restoring.ticks} scheduled runs skipped"
         )
         self._audit.put([msgspec.structs.replace(entry, detail=done)])
         await self._audit.flush()

@@ -63,7 +63,9 @@ class Watchdog:
         One that changes its role goes on in the same process: that is no stop for the service manager.
         """
         self._is_working = lambda: True
-        self._describe = lambda: "changes its role" if changes_role else "stopping; runs go on"
+        self._describe = lambda: (
+            "changing role" if changes_role else "stopping; running jobs continue"
+        )
         if not changes_role:
             self._manager.stopping()
         self._manager.status(self._describe())
@@ -83,7 +85,9 @@ class Watchdog:
         if is_working:
             self._manager.alive()
         elif self._was_working:
-            log.critical("the consensus thread is stuck or gone; the watchdog is left to bark")
+            log.critical(
+                "the consensus thread is stuck or has exited; no longer sending keep-alives to the systemd watchdog"
+            )
         self._was_working = is_working
         if self._manager.was_told_ready:
             self._manager.status(self._waits_for or self._describe())

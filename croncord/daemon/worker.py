@@ -62,7 +62,7 @@ async def serve_worker(
         if not standing.is_workers:
             await _join(settings, standing)
         _note_who_it_is(settings, standing)
-        log.info("CronCord %s starts as the worker %s", __version__, settings.name)
+        log.info("starting CronCord %s as worker %s", __version__, settings.name)
         return await Worker(settings, standing, say, reread).run()
 
 
@@ -73,12 +73,13 @@ async def _join(settings: Settings, standing: DataDir) -> NoReturn:
 
     if not settings.join and not standing.record().joins_anew:
         raise ConfigError(
-            "a worker needs a cluster to work for", hint="Name a member: --join http://HOST:8470"
+            "a worker must join an existing cluster",
+            hint="Specify a member of the cluster: --join http://HOST:8470",
         )
     clock = SystemClock()
     node_tls(settings, clock, told_authority=standing.authority_file)  # what cannot be used is told
     await find_place(settings, standing, clock)
-    log.info("%s was let in", settings.name)
+    log.info("%s joined the cluster", settings.name)
     start_anew(os.environ)
 
 
@@ -138,7 +139,7 @@ class Worker:
         if secret is None:
             raise ConfigError(
                 "this worker was started without the cluster secret",
-                hint="Start it with the --secret-file that it had before.",
+                hint="Start the worker with the same --secret-file as before.",
             )
         other = settings.accept_secret_file
         accepted = (read_secret(other, "accept_secret_file"),) if other else ()
@@ -196,7 +197,7 @@ class Worker:
         parts = [agent, *map(asyncio.create_task, self._parts())]
         watching = asyncio.create_task(liveness.run())
         liveness.serving(self._in_a_line)
-        self._say(f"CronCord works for the cluster {self._record.cluster_id}")
+        self._say(f"CronCord is running as a worker of cluster {self._record.cluster_id}")
         try:
             either: set[asyncio.Future[Any]] = {self._over, *parts}
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
@@ -226,7 +227,9 @@ class Worker:
     async def _become_member(self) -> None:
         """Take no new runs, see through those in hand, and have the next start join as a member."""
         self._probe.withheld = "about to become a member"
-        log.info("this worker takes no new runs, and becomes a member when those it has are over")
+        log.info(
+            "this worker accepts no new runs and will become a member when its active runs finish"
+        )
         await self._agent.finish()
         self._standing.become_members()
         self._end()
@@ -257,13 +260,17 @@ class Worker:
                         by = f"node:{settings.name}"
                         await self._attachment.propose(PutNode(at=now, by=by, node=node))
                     except CronCordError as error:
-                        log.info("the cluster does not know this worker yet: %s", error.message)
+                        log.info(
+                            "this worker is not registered with the cluster yet: %s", error.message
+                        )
             await self._clock.sleep(RETRY_SECONDS)
 
     def _in_a_line(self) -> str:
         link = self._attachment.link
         runs = len(self._runner.in_hand())
-        return f"{f'connected to {link.url}' if link else 'no member answers'}; {runs} runs in hand"
+        # The Ansible role matches on "connected to ".
+        status = f"connected to {link.url}" if link else "cannot reach any member"
+        return f"{status}; active runs: {runs}"
 
     # TLS
 
@@ -274,9 +281,9 @@ class Worker:
         if settings.tls_cert is None or settings.tls_key is None or authority is None:
             if authority is not None:
                 raise ConfigError(
-                    "this cluster requires TLS, and this worker has no certificate",
-                    hint="Make one with `croncord cluster init-tls` where the cluster's CA is, and "
-                    "start with --tls-cert and --tls-key.",
+                    "the cluster requires TLS, but this worker has no certificate",
+                    hint="Create one with `croncord cluster init-tls` on the host that has the cluster's CA, then "
+                    "start the worker with --tls-cert and --tls-key.",
                 )
             return None
         try:
@@ -284,8 +291,7 @@ class Worker:
         except (ssl.SSLError, OSError) as error:
             raise ConfigError(
                 f"tls_cert: {settings.tls_cert} cannot be used: {os_error_text(error)}",
-                hint="Give this worker a certificate and its key, as `croncord cluster init-tls` makes "
-                "them.",
+                hint="Use a certificate and key created by `croncord cluster init-tls`.",
             ) from None
 
     def _context_for(self, url: str) -> ssl.SSLContext | None:
@@ -300,7 +306,7 @@ class Worker:
             self._log_level.settings_say(settings.log_level)
             self._tls = self._caller_context()
         except CronCordError as error:
-            log.error("the settings were not read again: %s", error.message)  # noqa: TRY400
+            log.error("could not reload the configuration: %s", error.message)  # noqa: TRY400
         else:
             log.info("the log level is %s", settings.log_level)
 

@@ -58,7 +58,7 @@ class AgeClock:
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as error:
-            log.warning("%s is not used: %s", self._path, error)
+            log.warning("ignoring %s: %s", self._path, error)
             return None
 
     def _remember(self) -> None:
@@ -68,4 +68,4 @@ class AgeClock:
             aside.write_text(f"{self._reached.isoformat()}\n", encoding="ascii")
             aside.replace(self._path)
         except OSError as error:  # the next look tries again; until then it counts in memory
-            log.warning("%s cannot be written: %s", self._path, os_error_text(error))
+            log.warning("cannot write %s: %s", self._path, os_error_text(error))

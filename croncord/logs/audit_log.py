@@ -45,7 +45,7 @@ _log = logging.getLogger(__name__)
 class AuditLog(DayStore[AuditEntry]):
     """Implements `croncord.ports.AuditTrail` and `AuditPages`."""
 
-    NAME = "audit trail"
+    NAME = "audit log"
     TABLE = _TABLE
 
     def put(self, entries: Sequence[AuditEntry]) -> None:
@@ -101,7 +101,7 @@ class AuditLog(DayStore[AuditEntry]):
         try:
             start = datetime.strptime(day, "%Y%m%d").replace(tzinfo=UTC)
         except ValueError:
-            raise Invalid([FieldError("day", "is not YYYYMMDD")]) from None
+            raise Invalid([FieldError("day", "must be in YYYYMMDD format")]) from None
         return _bound(start), _bound(start + timedelta(days=1))
 
     async def entries_of(self, day: str, after: str) -> tuple[list[AuditEntry], str]:
@@ -124,7 +124,7 @@ class AuditLog(DayStore[AuditEntry]):
                     self._changed(old)
             except StoreError as error:
                 # What was not deleted now is deleted by the next sweep.
-                _log.warning("old entries of the audit trail stay for now: %s", error)
+                _log.warning("could not delete old audit log entries yet: %s", error)
             await clock.sleep(_SWEEP_SECONDS)
 
     def _delete_before(self, end: bytes) -> list[bytes]:
@@ -151,7 +151,7 @@ def _unpack(value: bytes) -> AuditEntry | None:
         return _decoder.decode(without_check(value))
     except (DamagedError, msgspec.DecodeError, ValueError) as error:
         # Another node has it: the page goes on without.
-        _log.error("an entry of the audit trail is damaged: %s", error)
+        _log.error("an audit log entry is corrupted: %s", error)
         return None
 
 
@@ -170,5 +170,5 @@ def _key_of(cursor: str) -> bytes:
     except ValueError:
         key = b""
     if len(key) != _KEY_BYTES:
-        raise Invalid([FieldError("cursor", "is not one that this list gave")])
+        raise Invalid([FieldError("cursor", "is not a cursor returned by this list")])
     return key

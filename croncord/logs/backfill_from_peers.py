@@ -78,11 +78,11 @@ class Filler(ABC):
             try:
                 count = await self._fill_from(address)
             except CronCordError as error:
-                _log.info("no rows of the %s from %s: %s", self._store.NAME, name, error)
+                _log.info("could not copy %s records from %s: %s", self._store.NAME, name, error)
                 continue
             answered.add(name)
             if count:
-                _log.info("took %d rows of the %s from %s", count, self._store.NAME, name)
+                _log.info("copied %d %s records from %s", count, self._store.NAME, name)
                 self._on_filled()
         return answered
 

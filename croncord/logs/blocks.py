@@ -30,7 +30,7 @@ _OPTIONS: dict[int, int] = {
     zstd.CompressionParameter.compression_level: 1,
     zstd.CompressionParameter.checksum_flag: 1,
 }
-DAMAGED_HINT: Final = "Another node may hold a sound copy; check this disk."
+DAMAGED_HINT: Final = "Another node may have an intact copy. Check this node's disk."
 
 
 class DamagedError(StoreError):
@@ -82,14 +82,14 @@ def compress(raw: bytes) -> bytes:
 def decompress(packed: bytes, size: int) -> bytes:
     """Return exactly `size` bytes. Raises DamagedError when they are damaged."""
     if size > _UNPACKED_BYTES_MAX:
-        raise DamagedError("stored output is damaged: impossible length", hint=DAMAGED_HINT)
+        raise DamagedError("the stored log is corrupted: invalid length", hint=DAMAGED_HINT)
     try:
         decompressor = zstd.ZstdDecompressor()
         raw: bytes = decompressor.decompress(packed, max_length=size + 1)
     except zstd.ZstdError as error:
-        raise DamagedError(f"stored output is damaged: {error}", hint=DAMAGED_HINT) from error
+        raise DamagedError(f"the stored log is corrupted: {error}", hint=DAMAGED_HINT) from error
     if len(raw) != size or not decompressor.eof:
-        raise DamagedError("stored output is damaged: wrong length", hint=DAMAGED_HINT)
+        raise DamagedError("the stored log is corrupted: length mismatch", hint=DAMAGED_HINT)
     return raw
 
 
@@ -103,11 +103,11 @@ def decode_header(value: bytes) -> BlockHeader:
     """Return a block's header. Raises DamagedError when it is damaged."""
     fields, check = value[: _HEADER.size], value[_HEADER.size : _DATA]
     if check != _CHECK.pack(zlib.crc32(fields)):
-        raise DamagedError("stored output is damaged: block header", hint=DAMAGED_HINT)
+        raise DamagedError("the stored log is corrupted: invalid block header", hint=DAMAGED_HINT)
     codec, *counts = _HEADER.unpack(fields)
     header = BlockHeader(*counts)
     if codec != _ZSTD or header.size > RAW_BYTES_MAX:
-        raise DamagedError("stored output is damaged: impossible block", hint=DAMAGED_HINT)
+        raise DamagedError("the stored log is corrupted: invalid block", hint=DAMAGED_HINT)
     return header
 
 

@@ -53,8 +53,8 @@ class Budget:
         room = os.statvfs(self._disk.root)
         free, total = room.f_frsize * room.f_bavail, room.f_frsize * room.f_blocks
         if free < min(FREE_BYTES, FREE_FRACTION * total):
-            return f"the disk has only {free >> 20} MiB left"
+            return f"the disk has only {free >> 20} MiB free"
         used, bytes_max = self._disk.file_bytes(), self.bytes_max
         if used > bytes_max:
-            return f"output takes {used >> 20} MiB of the disk, of {bytes_max >> 20} MiB"
+            return f"run logs use {used >> 20} MiB of disk space, and the limit is {bytes_max >> 20} MiB"
         return ""

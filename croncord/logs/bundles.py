@@ -97,7 +97,9 @@ class Bundles:
             )
         except CronCordError as error:
             # Each is asked for by itself, here and elsewhere, and says so when it is not found.
-            _log.info("%d outputs of %s did not come together: %s", len(wishes), name, error)
+            _log.info(
+                "could not fetch a batch of %d run logs from %s: %s", len(wishes), name, error
+            )
             return set()
 
 

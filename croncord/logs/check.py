@@ -75,7 +75,7 @@ def check_structure(path: Path) -> None:
             last = b""
             for key, value in reading.from_key(table, b""):
                 if key <= last:
-                    raise DamagedError(f"{path} is damaged: keys out of order")
+                    raise DamagedError(f"{path} is corrupted: keys out of order")
                 last = key
                 _ = value[-1:]
     store.close()

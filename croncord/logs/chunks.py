@@ -104,7 +104,7 @@ def from_frame(data: bytes, skip: int) -> bytes:
     _, consumed = decode_frames(data[:skip])
     if consumed != skip:
         raise Invalid(
-            [FieldError("offset", "is not a position in this output")],
-            hint="Use the next_offset of a piece that was read, or 0.",
+            [FieldError("offset", "is not a valid position in this log")],
+            hint="Use 0 or the next_offset from a previous response.",
         )
     return data[skip:]

@@ -114,7 +114,13 @@ class Copying:
             except CronCordError as error:
                 # The next source, or the next round, goes on where this one ended.
                 level = logging.DEBUG if self._failures else logging.INFO
-                _log.log(level, "copying run %s from %s: %s", self.key.run_id, name, error)
+                _log.log(
+                    level,
+                    "could not copy the log of run %s from %s: %s",
+                    self.key.run_id,
+                    name,
+                    error,
+                )
             else:
                 if is_whole:
                     return True
@@ -190,7 +196,10 @@ class Copying:
         if here is not None and await self._is_prefix(address, here.size):
             await self._local.reopen(self.key)  # more of it was agreed since it was sealed here
         else:
-            _log.warning("the copy of run %s differs from what was agreed; anew", self.key.run_id)
+            _log.warning(
+                "this node's copy of the log of run %s differs from the committed one; copying it again",
+                self.key.run_id,
+            )
             await self._local.delete([self.key])
         self._is_stuck = False
         await self._take(address, follow=False)

@@ -130,7 +130,9 @@ class DayStore(ABC, Generic[Row]):
         if excess > 0 and self._writer.failure is not None:
             for key in list(islice(self._waiting, excess)):
                 del self._waiting[key]
-            _log.error("%d rows of the %s are let go of: the disk refuses them", excess, self.NAME)
+            _log.error(
+                "dropped %d %s records because they cannot be written to disk", excess, self.NAME
+            )
             self.lacks_rows.set()
 
     def _changed(self, keys: Iterable[bytes]) -> None:

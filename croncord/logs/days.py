@@ -133,7 +133,7 @@ class Days:
                 self._set_aside(name, cause)
 
     def _set_aside(self, name: str, cause: str) -> None:
-        _log.error("%s is set aside: %s", name, cause)
+        _log.error("moving aside the run logs of day %s: %s", name, cause)
         self._remove(name, name_aside(self._root / name))
         self.on_loss()
 
@@ -175,7 +175,7 @@ class Days:
 
 def _open(path: Path) -> Store:
     if path.is_dir() and is_short(path) and is_damaged(path):
-        raise DamagedFileError(f"{path} is damaged", hint=DAMAGED_HINT)
+        raise DamagedFileError(f"{path} is corrupted", hint=DAMAGED_HINT)
     return Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
 
 

@@ -98,9 +98,11 @@ class Disk:
             self._move_unsealed()
         elif found != FORMAT:
             self.index.close()
-            hint = "Start the version of CronCord that wrote it, or move it away."
+            hint = (
+                "Run the version of CronCord that wrote this directory, or move the directory away."
+            )
             raise StoreError(
-                f"{root} has format {found.decode()}, not {FORMAT.decode()}", hint=hint
+                f"{root} has format {found.decode()}, expected {FORMAT.decode()}", hint=hint
             )
 
     def _move_unsealed(self) -> None:

@@ -44,15 +44,15 @@ class LogHealth:
                 "logs",
                 "bad" if is_recent else "warning",
                 f"logs of {_runs(self._lost_at)} are missing: no reachable node has a complete copy",
-                "Start any node that is down. That node's own log names the runs: "
-                "journalctl -u croncord --grep 'is missing'",
+                "Start any node that is down. To list the affected runs, search the daemon log of the node that "
+                "reports this: journalctl -u croncord --grep 'is missing'",
             )
         if damaged := [key for key in self._local.damaged if key not in self._lost_at]:
             yield HealthCheck(
                 "logs",
                 "warning",
-                f"logs of {_runs(damaged)} are damaged on its disk",
-                "They are copied again from other nodes. Check the disk with `dmesg`.",
+                f"logs of {_runs(damaged)} are corrupted on this node's disk",
+                "The logs are copied again from other nodes automatically. Check the disk with `dmesg`.",
             )
 
     def _time_of_loss(self, key: LogKey) -> datetime | None:

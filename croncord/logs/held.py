@@ -42,7 +42,9 @@ def replay(disk: Disk, raw_key: bytes) -> tuple[Position, Tally]:
         data = read_blocks(disk, raw_key, offset)
         frames, consumed = decode_frames(data)
         if not consumed:
-            raise DamagedError(f"bytes {offset} to {end.offset} of {unpack(raw_key)} are gone")
+            raise DamagedError(
+                f"bytes {offset} to {end.offset} of log {unpack(raw_key)} are missing"
+            )
         tally.add(frames)
         offset += consumed
     return end, tally
@@ -68,7 +70,7 @@ class Damage:
             return
         self._raw_keys.add(raw_key)
         key = unpack(raw_key)
-        _log.error("the output %s is damaged on this node's disk", key)
+        _log.error("log %s is corrupted on this node's disk", key)
         for listener in self._listeners:
             listener(key)
 
@@ -195,7 +197,9 @@ class HeldLogs:
                 return from_frame(data, offset) if offset < len(data) else b""
             data = await self.in_thread(lambda: read_blocks(self._disk, raw_key, offset))
             if not data and await self._should_be_there(raw_key, offset):
-                message = f"the output of run {key.run_id} is damaged: a hole at {offset}"
+                message = (
+                    f"the log of run {key.run_id} is corrupted: data is missing at offset {offset}"
+                )
                 raise DamagedError(message, hint=DAMAGED_HINT)  # noqa: TRY301 - noted below as any
         except DamagedError:
             self._damage.note(raw_key)

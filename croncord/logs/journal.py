@@ -47,5 +47,5 @@ def decode_entry(value: bytes) -> list[Record]:
             records.append(Record(raw_key, offset, source_end, raw[at : at + size]))
             at += size
     except struct.error as error:
-        raise DamagedError(f"a journal entry is damaged: {error}") from error
+        raise DamagedError(f"an entry in the log journal is corrupted: {error}") from error
     return records

@@ -67,7 +67,7 @@ def unpack_row(data: bytes) -> LogRow:
     try:
         return _row_decoder.decode(body)
     except (msgspec.DecodeError, ValueError) as error:
-        raise DamagedError(f"what is stored of an output is damaged: {error}") from error
+        raise DamagedError(f"the metadata of a run log is corrupted: {error}") from error
 
 
 def with_check(body: bytes) -> bytes:
@@ -81,15 +81,15 @@ def without_check(data: bytes) -> bytes:
         return data
     body = data[_CHECKED.size :]
     if len(data) < _CHECKED.size or _CHECKED.unpack_from(data)[1] != zlib.crc32(body):
-        raise DamagedError("a stored value is damaged: its checksum is wrong")
+        raise DamagedError("a stored value is corrupted: invalid checksum")
     return body
 
 
 def pack_run(run_id: str) -> bytes:
     """Return the 15 bytes of a run id. Raises Invalid when it is none."""
     if not _RUN_ID.fullmatch(run_id):
-        text = "must be 24 characters of base32hex"
-        raise Invalid([FieldError("run", text)], hint="Copy the id from a list of runs.")
+        text = "must be a run ID of 24 characters (0-9, a-v)"
+        raise Invalid([FieldError("run", text)], hint="Copy the ID from a list of runs.")
     return int(run_id, 32).to_bytes(KEY_BYTES - 2, "big")
 
 

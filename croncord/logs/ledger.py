@@ -64,7 +64,7 @@ _log = logging.getLogger(__name__)
 class RunLedger(DayStore[Run | None]):
     """Implements `croncord.ports.Ledger`; None stands for a row to delete."""
 
-    NAME = "ledger"
+    NAME = "run history"
     TABLE = ROWS
 
     def __init__(self, store: Store) -> None:

@@ -71,7 +71,7 @@ def unpack_run(data: bytes) -> Run:
     try:
         return _decoder.decode(body)
     except (msgspec.DecodeError, ValueError) as error:
-        raise DamagedError(f"a row of the ledger is damaged: {error}") from error
+        raise DamagedError(f"a run record is corrupted: {error}") from error
 
 
 def stored_bytes(run: Run) -> int:

@@ -78,14 +78,16 @@ class LiveLog:
         """
         known = self.taken - source
         if known < 0:
-            hint = f"Go on at {self.taken}."
-            raise Conflict(f"bytes {self.taken} to {source} of this output are missing", hint=hint)
+            hint = f"Continue at offset {self.taken}."
+            raise Conflict(f"bytes {self.taken} to {source} of this log are missing", hint=hint)
         if known >= len(data):
             return 0
         if self.finished:
-            raise Conflict("this output is sealed", hint="Nothing can be added to it.")
+            raise Conflict("this log is closed", hint="Nothing can be appended to a closed log.")
         if self.is_fenced:
-            raise Conflict("this output is fenced: the node that writes it was declared lost")
+            raise Conflict(
+                "this log accepts no more writes: the node that was writing it was declared lost"
+            )
         waiting = self._partial + data[known:]
         frames, consumed = decode_frames(waiting)
         self._partial = waiting[consumed:]
@@ -125,7 +127,7 @@ class LiveLog:
                 continue
             size = len(output_bytes([frame]))
             if size and not self._untold_bytes:
-                self._remark(f"output is dropped here: {reason}", frame.milliseconds)
+                self._remark(f"logs are dropped from this point: {reason}", frame.milliseconds)
             self._source += frame.size
             self._untold_bytes += size
             self.dropped_bytes += size

@@ -176,7 +176,7 @@ class LocalLogs(HeldLogs):
                 if row is not None and row.fenced and not (is_own or repairs):
                     raise _fenced(key)
                 if row is not None and not self._is_recovered:
-                    raise self.failure or StoreError("the disk is full", hint="Free some room.")
+                    raise self.failure or StoreError("the disk is full", hint="Free up disk space.")
                 is_new = row is None
                 # Blocks without a row are what is left when the index was lost.
                 if row is not None or self._has_blocks(raw_key):
@@ -203,7 +203,7 @@ class LocalLogs(HeldLogs):
         try:
             held, tally = await self.in_thread(lambda: replay(self._disk, raw_key))
         except DamagedError:
-            _log.exception("the output %s is damaged and begins anew", unpack(raw_key))
+            _log.exception("log %s is corrupted; writing it again from the start", unpack(raw_key))
             self._live.delete(raw_key)
             self._damage.mended(raw_key)
             return None
@@ -226,8 +226,10 @@ class LocalLogs(HeldLogs):
             return self._append_to_sealed(key, source, data)
         shortage = self._shortage()
         if shortage and not may_drop:
-            hint = "Free some room on this disk, or give output more with --output-bytes."
-            raise self.failure or StoreError(f"no room for copies: {shortage}", hint=hint)
+            hint = "Free up space on this disk, or raise --output-bytes."
+            raise self.failure or StoreError(
+                f"no space for copies of run logs: {shortage}", hint=hint
+            )
         self._live.feed(live, source, data, drop=shortage)
         self._writer.kick()
         return live.taken
@@ -236,11 +238,11 @@ class LocalLogs(HeldLogs):
         """Return why nothing more can be kept, empty when it can."""
         shortage = self.budget.shortage()
         if self.failure is not None and self._live.unwritten_bytes > self._room_bytes:
-            shortage = f"the disk refuses it: {self.failure}"
+            shortage = f"cannot write to disk: {self.failure}"
         if shortage and not self._told_shortage:
-            _log.error("output is dropped: %s", shortage)
+            _log.error("dropping run logs: %s", shortage)
         elif self._told_shortage and not shortage:
-            _log.warning("output is kept again")
+            _log.warning("storing run logs again")
         self._told_shortage = shortage
         return shortage
 
@@ -252,9 +254,9 @@ class LocalLogs(HeldLogs):
     def _append_to_sealed(self, key: LogKey, source: int, data: bytes) -> int:
         row = self.row(key)
         if row is None or not row.sealed:
-            raise NotFound(f"output {key} is not open", hint="Open it first.")
+            raise NotFound(f"log {key} is not open", hint="Open the log first.")
         if source + len(data) > row.source_end:
-            raise Conflict(f"output {key} is sealed", hint="Nothing can be added to it.")
+            raise Conflict(f"log {key} is closed", hint="Nothing can be appended to a closed log.")
         return row.source_end
 
     async def seal(self, key: LogKey) -> LogInfo:
@@ -268,7 +270,7 @@ class LocalLogs(HeldLogs):
         if live is None:
             row = self._row(raw_key)
             if row is None:
-                raise NotFound(f"there is no output {key}", hint="Open it first.")
+                raise NotFound(f"log {key} does not exist", hint="Open the log first.")
             if row.sealed:
                 return row.info
             await self.begin(key)
@@ -276,7 +278,7 @@ class LocalLogs(HeldLogs):
         if not live.finished:
             self._live.finish(live)
         info = live.tally.final()
-        await self._flush_patiently(f"output {key}")
+        await self._flush_patiently(f"log {key}")
         return info
 
     async def take_whole(self, taken: Mapping[LogKey, tuple[bytes, LogInfo]]) -> set[LogKey]:
@@ -292,7 +294,7 @@ class LocalLogs(HeldLogs):
                 if not self._shortage() and self._add_whole(pack(key), *taken[key])
             }
         if held:
-            await self._flush_patiently(f"{len(held)} copies")
+            await self._flush_patiently(f"{len(held)} log copies")
         return held
 
     def _add_whole(self, raw_key: bytes, data: bytes, agreed: LogInfo) -> bool:
@@ -310,7 +312,7 @@ class LocalLogs(HeldLogs):
             async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
                 await self._writer.flush()
         except (TimeoutError, StoreError):
-            _log.error("%s: complete but not on disk yet: %s", what, self.failure)
+            _log.error("%s: complete, but not yet written to disk: %s", what, self.failure)
 
     def keep_up(self, key: LogKey) -> None:
         """Count this copy as current: it receives what its source has as it comes."""
@@ -337,7 +339,7 @@ class LocalLogs(HeldLogs):
         """
         raw_key = pack(key)
         if raw_key in self._damage:
-            raise DamagedError(f"this node's output {key} is damaged", hint=DAMAGED_HINT)
+            raise DamagedError(f"this node's copy of log {key} is corrupted", hint=DAMAGED_HINT)
         row = self._row(raw_key)
         if self._live.get(raw_key) is None and row is not None and row.sealed:
             return LogStatus(
@@ -345,12 +347,12 @@ class LocalLogs(HeldLogs):
             )
         live = self._live.get(raw_key)
         if live is not None and live.is_own:
-            raise Conflict(f"a process of this node writes output {key}")
+            raise Conflict(f"a process on this node is still writing log {key}")
         if live is None:
             await self.begin(key, behind=True, repairs=True)
             live = self._live.get(raw_key)
         if live is None:
-            raise StoreError(f"the output {key} was deleted meanwhile")
+            raise StoreError(f"log {key} was deleted during the repair")
         self._live.fence(live)
         live.resting = True
         live.announce()
@@ -359,7 +361,7 @@ class LocalLogs(HeldLogs):
             async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
                 await self._writer.flush()
         except TimeoutError:
-            raise self.failure or StoreError("the disk is too slow") from None
+            raise self.failure or StoreError("timed out writing to disk") from None
         return LogStatus(size=size, complete=False, info=info, durable_bytes=info.bytes)
 
     async def reopen(self, key: LogKey) -> None:
@@ -424,11 +426,13 @@ class LocalLogs(HeldLogs):
         if self._live.get(raw_key) is None and row is not None and row.sealed:
             size = 0 if row.inline else row.size
             sound = await self.in_thread(lambda: self._disk.first_damage(raw_key, size))
-            _log.info("output %s is sound up to %d of %d bytes", key, sound, row.size)
+            _log.info("log %s is intact up to byte %d of %d", key, sound, row.size)
             self._live.cut_back(raw_key, row, sound)
             await self.flush()
         self._damage.mended(raw_key)
 
 
 def _fenced(key: LogKey) -> Conflict:
-    return Conflict(f"output {key} is fenced: the node that writes it was declared lost")
+    return Conflict(
+        f"log {key} accepts no more writes: the node that was writing it was declared lost"
+    )

@@ -152,7 +152,7 @@ class LogStore:
         if offset < 0:
             raise Invalid([FieldError("offset", "must not be negative")])
         decoder = ChunkDecoder(offset, stream)
-        failure: CronCordError = NotFound(f"nobody has the output of run {key.run_id}")
+        failure: CronCordError = NotFound(f"no node has the logs of run {key.run_id}")
         is_moving = True
         while is_moving:
             before = decoder.offset
@@ -179,7 +179,7 @@ class LogStore:
                 yield chunk
             if isinstance(failure, StoreError):
                 raise failure
-            raise StoreError(f"the output of run {key.run_id} is damaged", hint=DAMAGED_HINT)
+            raise StoreError(f"the logs of run {key.run_id} are corrupted", hint=DAMAGED_HINT)
         if self.status(key) is None:
             raise failure
         async with closing(self.frames(key, offset=decoder.offset)) as pieces:
@@ -240,7 +240,7 @@ class LogStore:
 
         Asks the holders in turn when this node's copy is not current. Raises as `read` does.
         """
-        failure: CronCordError = NotFound(f"nobody has the output of run {key.run_id}")
+        failure: CronCordError = NotFound(f"no node has the logs of run {key.run_id}")
         if not self._is_current(key) or self.damaged(key):
             for peers, address in self._reachable(holders):
                 try:
@@ -261,5 +261,5 @@ def _weightier(failure: CronCordError, error: CronCordError) -> CronCordError:
 
 def _gap(start: int, end: int | None) -> LogChunk:
     size = "the rest" if end is None else f"about {end - start} bytes"
-    said = f"[{size} of the output cannot be read: every copy is damaged here]\n"
+    said = f"[{size} of the log cannot be read: every copy is corrupted at this position]\n"
     return LogChunk("system", said.encode(), start, end or start, 0)

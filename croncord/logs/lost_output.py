@@ -67,7 +67,7 @@ class OutputCloser:
                 await self.close()
             except CronCordError as error:
                 # Nothing was agreed; the next round asks again.
-                _log.info("outputs of lost runs are not closed yet: %s", error)
+                _log.info("could not close the logs of lost runs yet: %s", error)
             await self._clock.sleep(LOOK_SECONDS)
 
     async def close(self) -> None:
@@ -100,7 +100,7 @@ class OutputCloser:
         if not info.complete:
             info = msgspec.structs.replace(info, recovered="quorum" if is_quorum else "partial")
         _log.info(
-            "the output of run %s, attempt %d, is closed at %d bytes: %d of %d copies answered",
+            "closed the log of run %s, attempt %d, at %d bytes: %d of %d nodes with a copy responded",
             key.run_id,
             key.attempt,
             info.bytes,
@@ -120,7 +120,9 @@ class OutputCloser:
         except Conflict:
             return None  # its writer is back and goes on writing: its own result will tell
         except (CronCordError, NotFound) as error:
-            _log.debug("%s was not fenced for run %s: %s", name, key.run_id, error)
+            _log.debug(
+                "could not block writes on %s to the log of run %s: %s", name, key.run_id, error
+            )
             return None
 
 

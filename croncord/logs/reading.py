@@ -49,7 +49,7 @@ async def local_frames(
             return
         await live.change()
         if logs.closing:
-            raise Unreachable("this node is stopping")
+            raise Unreachable("this node is shutting down")
         if live.end - offset < READ_BYTES:
             await asyncio.sleep(COALESCE_SECONDS)
 
@@ -58,9 +58,11 @@ def _resting_size(logs: LocalLogs, key: LogKey, *, follow: bool) -> int:
     """Return how long an output is that nobody feeds here; raises as `local_frames`."""
     status = logs.status(key)
     if status is None:
-        raise NotFound(f"this node has no output of run {key.run_id}")
+        raise NotFound(f"this node has no logs for run {key.run_id}")
     if follow and not status.complete:
-        raise Unreachable(f"this node's output of run {key.run_id} is not being continued")
+        raise Unreachable(
+            f"this node's copy of the logs of run {key.run_id} is no longer being updated"
+        )
     return status.size
 
 
@@ -81,7 +83,7 @@ async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
     """
     status = logs.status(key)
     if status is None:
-        raise NotFound(f"this node has no output of run {key.run_id}")
+        raise NotFound(f"this node has no logs for run {key.run_id}")
     if lines <= 0:
         return status.size
     live = logs.live(key)

@@ -35,7 +35,9 @@ def recover(disk: Disk) -> None:
         chunks = tails.setdefault(raw_key, [])
         end = chunks[-1].end if chunks else starts[raw_key].offset
         if record.offset > end:
-            _log.error("the journal misses bytes %d-%d of %s", end, record.offset, unpack(raw_key))
+            _log.error(
+                "the log journal is missing bytes %d-%d of %s", end, record.offset, unpack(raw_key)
+            )
         elif record.offset + len(record.data) > end:
             chunks.append(_chunk(record, end))
     blocks: list[tuple[bytes, Block]] = []
@@ -43,7 +45,7 @@ def recover(disk: Disk) -> None:
         cut, _ = cut_blocks(chunks, starts[raw_key], everything=True)
         blocks += [(raw_key, block) for block in cut]
     if rows:
-        _log.info("recovered the last bytes of %d outputs", len(tails))
+        _log.info("recovered the last bytes of %d run logs", len(tails))
     following = disk.next_sequence()
     disk.write(Batch(sequence=following, oldest_needed=following, blocks=blocks))
 
@@ -55,7 +57,9 @@ def try_to_recover(disk: Disk) -> bool:
     except DamagedError:
         raise
     except StoreError as error:
-        _log.error("the last output before this start cannot be recovered yet: %s", error)
+        _log.error(
+            "cannot yet recover the run logs written just before this node restarted: %s", error
+        )
         return False
     return True
 
@@ -64,7 +68,7 @@ def _found(disk: Disk, raw_key: bytes) -> tuple[LogRow | None, Position]:
     try:
         return disk.row(raw_key), disk.blocks_end(raw_key)
     except DamagedError:
-        _log.exception("what is stored of %s is damaged", unpack(raw_key))
+        _log.exception("the stored data of log %s is corrupted", unpack(raw_key))
         return None, Position()
 
 
@@ -73,7 +77,7 @@ def _records(disk: Disk) -> Iterator[tuple[int, Record]]:
         try:
             records = decode_entry(value)
         except DamagedError:
-            _log.exception("journal entry %d cannot be read", sequence)
+            _log.exception("cannot read log journal entry %d", sequence)
             continue
         for record in records:
             yield sequence, record

@@ -147,4 +147,4 @@ class Replicator:
         if task is done:
             del self._copying[key]
         if not done.cancelled() and done.exception() is not None:
-            _log.error("copying run %s stopped", key.run_id, exc_info=done.exception())
+            _log.error("failed to copy the log of run %s", key.run_id, exc_info=done.exception())

@@ -133,7 +133,7 @@ class Retention:
                 await self.apply()
             except StoreError as error:
                 # What was not deleted now is deleted by the next pass.
-                _log.warning("retention broke off: %s", error)
+                _log.warning("retention cleanup failed: %s", error)
             await self._clock.sleep(PASS_SECONDS)
 
     async def apply(self) -> None:
@@ -156,7 +156,7 @@ class Retention:
         for day in await self._days():
             if day < first:
                 count = await self._local.drop_day(day)
-                _log.info("%s is too old: %d outputs dropped", day, count)
+                _log.info("day %s is past the retention period: deleted %d run logs", day, count)
         limit = first_id(oldest)
         while rows := await self._local.in_thread(lambda: self._ledger.rows(b"", limit, _AT_ONCE)):
             await self._ledger.delete([run_id.decode() for run_id, _ in rows])
@@ -252,7 +252,9 @@ class Retention:
             count = await self._local.drop_day(day)
             used -= sizes[day]
             budget.look_again()
-            _log.warning("no room for %s: %d outputs are given up on this node", day, count)
+            _log.warning(
+                "not enough space to retain day %s: deleted %d run logs from this node", day, count
+            )
 
 
 def oldest_kept(now: datetime, days: int) -> datetime:

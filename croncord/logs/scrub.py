@@ -54,7 +54,7 @@ class Scrub:
                     await self.scrub()
                 except (StoreError, OSError) as error:
                     # Nothing is known to be wrong; the next pass looks again.
-                    _log.warning("the scrub broke off: %s", error)
+                    _log.warning("the integrity check of stored logs failed to complete: %s", error)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._pause_seconds):
                         await lost.wait()
@@ -65,7 +65,7 @@ class Scrub:
         """Read everything once. Raises StoreError when the index cannot be read, and OSError."""
         root = self._local.disk.root
         if await _read_through("structure", root / _INDEX) is None:
-            _log.error("the index of outputs is damaged: restart this node to have it rebuilt")
+            _log.error("the index of run logs is corrupted; restart this node to rebuild it")
             return
         for day in await self._days():
             found = await _read_through("content", root, day)
@@ -80,7 +80,7 @@ class Scrub:
         disk = self._local.disk
         generation = await self._local.in_thread(partial(disk.days.generation, day))
         if generation is not None and await _read_through("structure", disk.root / day) is None:
-            cause = "the scrub cannot read it"
+            cause = "the integrity check cannot read them"
             await self._local.in_thread(partial(disk.days.set_aside, day, generation, cause))
 
     async def _days(self) -> list[str]:

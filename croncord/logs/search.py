@@ -73,7 +73,7 @@ class LocalSearch:
                 except (NotFound, StoreError, Unreachable):
                     absent.append(key)
                 except _TooSlowError:
-                    problem = "the regular expression takes too long; make it simpler"
+                    problem = "the regular expression timed out; use a simpler one"
                     break
                 searched += 1
         return SearchAnswer(tuple(hits), tuple(absent), searched, problem)
@@ -95,7 +95,7 @@ class LocalSearch:
     ) -> None:
         """Add one output's hits. Raises NotFound, StoreError when there is none that is sound."""
         if self._local.status(key) is None:
-            raise NotFound("it is not here")
+            raise NotFound("the log is not on this node")
         before = len(hits)
         text, lines = b"", _Lines(key, after, hits)
         streams = _STREAMS[order.stream]

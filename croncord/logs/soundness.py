@@ -56,7 +56,7 @@ def is_damaged(path: Path) -> bool:
             command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
         )
     except (subprocess.TimeoutExpired, OSError) as error:
-        _log.warning("%s could not be checked and is used as it is: %s", path, error)
+        _log.warning("could not check the integrity of %s, using it anyway: %s", path, error)
         return False
     return shows_damage(path, result.returncode, result.stdout, result.stderr)
 
@@ -68,8 +68,10 @@ def shows_damage(path: Path, status: int, stdout: str, stderr: str) -> bool:
     """
     verdict = stdout.splitlines()[-1:]
     if verdict == [DAMAGED] or status in _CRASHES:
-        _log.error("%s is damaged (%d): %s", path, status, stderr[-500:])
+        _log.error("%s is corrupted (exit status %d): %s", path, status, stderr[-500:])
         return True
     if verdict != [SOUND]:
-        _log.warning("%s could not be checked (%d): %s", path, status, stderr[-500:])
+        _log.warning(
+            "could not check the integrity of %s (exit status %d): %s", path, status, stderr[-500:]
+        )
     return False

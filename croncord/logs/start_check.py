@@ -60,5 +60,9 @@ def set_aside(path: Path) -> None:
     try:
         path.rename(target)
     except OSError as error:
-        raise StoreError(f"{path} is damaged and cannot be set aside: {error}") from error
-    _log.error("%s is set aside as %s; other nodes' copies fill the gap", path, target.name)
+        raise StoreError(f"{path} is corrupted and cannot be moved aside: {error}") from error
+    _log.error(
+        "moved the corrupted %s aside as %s; its data will be copied from other nodes",
+        path,
+        target.name,
+    )

@@ -131,7 +131,7 @@ class Beginnings:
             statuses = await self._reach.peers.logs_held(address, keys)
         except CronCordError as error:
             # Each is asked for by itself, which says so again when it fails.
-            _log.info("%s does not say which of %d runs began: %s", name, len(keys), error)
+            _log.info("could not ask %s which of %d runs have started: %s", name, len(keys), error)
             return silent
         nothing: dict[LogKey, LogStatus | None] = dict.fromkeys(keys)
         return nothing | dict(zip(keys, statuses, strict=False))

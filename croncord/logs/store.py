@@ -18,7 +18,9 @@ from croncord.logs.soundness import DATA_FILE
 TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512
 
-_DAMAGED_HINT = "It is set aside at the next start; other nodes' copies fill the gap."
+_DAMAGED_HINT = (
+    "At the next start, the node moves the corrupted data aside and copies it from other nodes."
+)
 
 
 class Reading:
@@ -113,13 +115,13 @@ class Store:
             size = self._file_size()
         except FileNotFoundError as error:
             raise DamagedFileError(
-                f"{self.path} is damaged: {error}", hint=_DAMAGED_HINT
+                f"{self.path} is corrupted: {error}", hint=_DAMAGED_HINT
             ) from error
         except OSError as error:
             raise _explained(error, self.path) from error
         if size < seen:
             raise DamagedFileError(
-                f"{self.path} is damaged: it was cut from {seen} to {size} bytes",
+                f"{self.path} is corrupted: it was truncated from {seen} to {size} bytes",
                 hint=_DAMAGED_HINT,
             )
         if size > seen:
@@ -162,7 +164,7 @@ class Store:
 
 def _explained(error: Exception, path: Path) -> StoreError:
     if is_damage(error):
-        return DamagedFileError(f"{path} is damaged: {error}", hint=_DAMAGED_HINT)
+        return DamagedFileError(f"{path} is corrupted: {error}", hint=_DAMAGED_HINT)
     told = "is full" if isinstance(error, MapFull) else f"cannot be used: {error}"
     return StoreError(f"{path} {told}", hint=next_step(error, path))
 

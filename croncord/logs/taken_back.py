@@ -47,7 +47,10 @@ class TakenBackRows:
             try:
                 await self.apply()
             except StoreError as error:
-                log.warning("rows of a time that never was are not taken out yet: %s", error)
+                log.warning(
+                    "could not yet remove future-dated run records after the clock was set back: %s",
+                    error,
+                )
             await self._clock.sleep(LOOK_SECONDS)
 
     async def apply(self) -> None:

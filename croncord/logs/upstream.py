@@ -47,7 +47,7 @@ class Upstream:
                     async for data in pieces:
                         yield data
                 return
-        raise Unreachable(f"the output of run {key.run_id} grows faster than it is read")
+        raise Unreachable(f"the log of run {key.run_id} is growing faster than it can be read")
 
     def _running(self, address: str, key: LogKey) -> "_Shared | None":
         shared = self._shared.get((address, key))
@@ -80,7 +80,7 @@ class _Shared:
         self.readers = 0
         self.has_ended = False
         self._pieces: deque[bytes] = deque()
-        self._failure = "the stream broke off"
+        self._failure = "the log stream was interrupted"
         """Why it ended; empty when all of it was read."""
         self._changed = asyncio.Event()
         self._pump = asyncio.create_task(self._read(stream))
@@ -109,7 +109,7 @@ class _Shared:
         """Yield bytes as they come; raises what the stream raised, Unreachable for a slow reader."""
         while True:
             if offset < self.start:
-                raise Unreachable("the reader is too slow")
+                raise Unreachable("the client is reading the log too slowly")
             data = self._from(offset)
             if data:
                 offset += len(data)

@@ -147,7 +147,7 @@ class GroupWriter(Generic[Batch]):
             except StoreError as error:
                 if not has_failed:
                     has_failed = True
-                    _log.info("%s tries again: %s", self._name, error)
+                    _log.info("%s is retrying a failed write: %s", self._name, error)
                     continue
                 if self._closing.is_set():
                     raise
@@ -160,7 +160,7 @@ class GroupWriter(Generic[Batch]):
                             await self._interrupt.wait()
             else:
                 if self.failure is not None:
-                    _log.warning("%s writes again", self._name)
+                    _log.warning("%s can write again", self._name)
                 self.failure = None
                 return
 
@@ -174,7 +174,7 @@ class GroupWriter(Generic[Batch]):
             try:
                 await asyncio.get_running_loop().run_in_executor(self._thread, work)
             except StoreError as error:
-                _log.warning("%s cannot even make room: %s", self._name, error)
+                _log.warning("%s cannot free up disk space: %s", self._name, error)
                 self._waiting_for_relief = waiting + self._waiting_for_relief
                 return False
         self._tell(waiting, None)

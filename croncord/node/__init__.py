@@ -1,1 +1,1 @@
-"""What a machine does: decide what is due (on the leader), start scripts, end them, report."""
+"""Run execution on a node: start scripts, supervise and kill them, and report their results."""

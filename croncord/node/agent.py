@@ -179,7 +179,7 @@ class Agent:
             try:
                 await self._replica.barrier()
             except CronCordError as error:
-                log.info("waiting for the cluster before taking up runs: %s", error)
+                log.info("waiting for the cluster before accepting runs: %s", error)
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 break
@@ -205,7 +205,7 @@ class Agent:
             try:
                 await self._journal.make_whole(sorted(unknown))
             except StoreError as error:
-                log.warning("nothing is taken up yet: %s %s", error.message, error.hint)
+                log.warning("not accepting runs yet: %s %s", error.message, error.hint)
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 return
@@ -263,14 +263,17 @@ class Agent:
             self._reconnecting = self._spawn(self._say_that_they_run(keys[:CLAIMS]))
 
     async def _say_that_they_run(self, keys: Sequence[LogKey]) -> None:
-        log.info("%d runs that were taken for lost go on here", len(keys))
+        log.info("%d runs that were marked as lost are still running on this node", len(keys))
         command = ReconnectRuns(
             at=self._leader_now(), by=f"node:{self._name}", node=self._name, claims=_claims(keys)
         )
         try:
             await self._replica.propose(command)
         except CronCordError as error:
-            log.warning("the cluster does not know yet that they run: %s", error)
+            log.warning(
+                "could not report to the cluster that runs marked as lost are still running: %s",
+                error,
+            )
             await self._clock.sleep(_RETRY_SECONDS)
         finally:
             self._reconnecting = None
@@ -309,7 +312,7 @@ class Agent:
         short_of = self._pressure()
         if short_of != self._told_pressure:
             self._told_pressure = short_of
-            log.warning("this node is %s", short_of or "short of nothing any more: it claims again")
+            log.warning("this node is %s", short_of or "accepting new runs again")
         return short_of
 
     def _is_too_late(self, run: Run, now: datetime) -> bool:
@@ -341,7 +344,7 @@ class Agent:
             await self._note_claims(keys)
             await self._replica.propose(command)
         except CronCordError as error:
-            log.warning("%d runs could not be claimed: %s", len(keys), error)
+            log.warning("could not claim %d runs: %s", len(keys), error)
             await self._clock.sleep(_RETRY_SECONDS)
         else:
             refused = set(keys) - self._mine().keys()
@@ -374,8 +377,8 @@ class Agent:
             return
         # Whatever broke, the run must not stay open for ever: this node cannot tell how it ends.
         except Exception as error:
-            log.exception("attempt %d of run %s cannot be followed", key.attempt, key.run_id)
-            detail = f"its node failed to follow it: {error!r}"
+            log.exception("cannot track attempt %d of run %s", key.attempt, key.run_id)
+            detail = f"the node could not track the run: {error!r}"
             result = self._lost(key, detail)
         self._results.submit(result)
 
@@ -383,9 +386,12 @@ class Agent:
         """Take up an attempt that the state gives to this node and that nobody here knows of."""
         note = self._journal.note(key)
         if note is Note.STARTING and not self._is_surely_unstarted(key):
-            return self._lost(key, "its node restarted when it was about to start or ran")
+            return self._lost(key, "the node restarted while the run was starting or running")
         if note is Note.UNKNOWN:
-            return self._lost(key, "its machine restarted or lost its notes: it may have run")
+            return self._lost(
+                key,
+                "the host rebooted or the node lost its record of started runs; the script may have run",
+            )
         return await self._starter.start(key) or await self._follow(key)
 
     def _is_surely_unstarted(self, key: LogKey) -> bool:
@@ -430,7 +436,7 @@ class Agent:
         except NotFound:  # it ended and its result was agreed meanwhile
             return
         except OSError as error:
-            log.warning("run %s could not be told to end: %s", key.run_id, error)
+            log.warning("could not kill run %s: %s", key.run_id, error)
             await self._clock.sleep(_RETRY_SECONDS)
             self._ending.discard(key)
             self._news.set()
@@ -447,7 +453,7 @@ class Agent:
             try:
                 await self._replica.propose(command)
             except CronCordError as error:
-                log.warning("the kill of run %s is not reported yet: %s", key.run_id, error)
+                log.warning("could not report yet that run %s was killed: %s", key.run_id, error)
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 return
@@ -462,7 +468,7 @@ class Agent:
         except (
             Conflict
         ) as error:  # only after `_run_attempt` gave up on it: the next start adopts it
-            log.warning("what is reported still runs: %s", error.message)
+            log.warning("cannot clean up runs whose results were reported: %s", error.message)
         await self._journal.forget(keys)
         self._news.set()
 
@@ -480,7 +486,7 @@ class Agent:
     def _background_done(self, task: asyncio.Task[None]) -> None:
         self._background.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("a background task of the agent failed", exc_info=error)
+            log.error("a background task of the run agent failed", exc_info=error)
 
 
 def _claims(keys: Sequence[LogKey]) -> tuple[Claim, ...]:

@@ -201,7 +201,7 @@ class FileJournal:
                 self._append(text)
             except OSError as error:
                 # What a failed flush has left in the file is not known, so it is not continued.
-                _log.info("%s is written afresh: %s", self._path, error)
+                _log.info("rewriting %s after a failed write: %s", self._path, error)
             else:
                 return
         self._rewrite(whole)
@@ -259,8 +259,8 @@ class FileJournal:
 
     def _refusal(self, error: OSError) -> StoreError:
         return StoreError(
-            f"the notes in {self._path} cannot be kept: {error.strerror}",
-            hint="Make room on that disk or repair it; until then this node starts nothing.",
+            f"cannot write the record of started runs to {self._path}: {error.strerror}",
+            hint="Free up space on that disk or repair it. Until then, this node starts no runs.",
         )
 
 

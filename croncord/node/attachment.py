@@ -148,7 +148,7 @@ class Attachment:
             async with asyncio.timeout(CONNECTION_SECONDS):
                 await self._connected.wait()
         if self.link is None:
-            raise NoLeader("no member of the cluster answers this worker")
+            raise NoLeader("this worker cannot reach any member of the cluster")
         return await self.link.ask(question, kind)
 
     def ended_run(self, run_id: str) -> Run | None:
@@ -195,7 +195,7 @@ class Attachment:
             self.link = await self._connect(url, greeting, self._take)
         except CronCordError as error:
             if error.message != self._told:
-                log.warning("no connection to a member: %s. %s", error.message, error.hint)
+                log.warning("cannot connect to a cluster member: %s. %s", error.message, error.hint)
             self._told = error.message
             return False
         self._connected.set()
@@ -236,7 +236,7 @@ class Attachment:
                     await link.close()
                     self._patience_seconds = min(2 * self._patience_seconds, PATIENCE_SECONDS_MAX)
                 if link.is_closed:
-                    log.warning("the connection to %s is lost: %s", link.url, error.message)
+                    log.warning("lost the connection to %s: %s", link.url, error.message)
             else:
                 self._patience_seconds = REPORT_SECONDS
                 give_up_at = self._clock.monotonic() + REPORT_SECONDS

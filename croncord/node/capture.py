@@ -116,11 +116,10 @@ class Capture:
 
     def _limit_told(self) -> str:
         if not self._tail_bytes:
-            return f"the output limit of {self._head_bytes} bytes is reached; the rest is dropped"
+            return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
         return (
-            f"the first {self._head_bytes} bytes of output are kept; "
-            f"the last {self._tail_bytes} of what follows are shown here when the run has ended, "
-            "glimpses of it until then"
+            f"log limit reached: the first {self._head_bytes} bytes are stored, and the last {self._tail_bytes} "
+            "bytes will appear here when the run finishes; until then, only samples are shown"
         )
 
     def _tail_frames(self) -> Iterator[bytes]:

@@ -113,7 +113,7 @@ class CgroupRoot:
         return Cgroup({role: str(place / name) for role, place in self._places.items()})
 
 
-NO_GROUPS: Final = CgroupRoot({}, "control groups are not used")
+NO_GROUPS: Final = CgroupRoot({}, "cgroups are not in use")
 
 
 def label_of(runs: Path) -> str:
@@ -138,20 +138,20 @@ def find_home(
     try:
         return _find_home(label, proc, systemd)
     except OSError as error:
-        return CgroupRoot({}, f"control groups cannot be read: {error}")
+        return CgroupRoot({}, f"cannot read cgroups: {error}")
 
 
 def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
     found = _hierarchies(proc)
     name = f"croncord-{label}"
     places: dict[str, Path] = {}
-    lacking = "this machine has no control groups"
+    lacking = "this host does not support cgroups"
     own: Path | None = None
     unified = next((one for one in found if not one.controllers), None)
     if unified is not None:
         base = _base(unified.own, is_systemd=systemd.exists())
         if base is None:
-            lacking = f"the control group {unified.own} is not delegated to the daemon"
+            lacking = f"the cgroup {unified.own} is not delegated to the daemon"
         else:
             places[MEMBERS], own = base / name, unified.own
             enabled, lacking = _hand_on(base, base / name)
@@ -180,7 +180,7 @@ def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
     lacking = ""
     for controller in _CONTROLLERS:
         if controller not in offered:
-            lacking = f"the control group {base} has no controller for it"
+            lacking = f"the cgroup {base} lacks a required controller"
             continue
         try:
             _enable(controller, base)
@@ -188,8 +188,8 @@ def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
             _enable(controller, home)
         except OSError:  # then this one is not bounded by the kernel, and the sentence says so
             lacking = (
-                f"the daemon sits in the control group {base} itself; as a systemd service it needs "
-                f"DelegateSubgroup={SUBGROUP}, which systemd knows since version 254"
+                f"the daemon runs directly in the cgroup {base}; set DelegateSubgroup={SUBGROUP} in its systemd unit "
+                "(requires systemd 254 or later)"
             )
             continue
         enabled.append(controller)

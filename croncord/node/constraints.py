@@ -63,6 +63,6 @@ def _set_io_priority(wanted: str) -> None:
     value = _IDLE << _CLASS_SHIFT if name == "idle" else _BEST_EFFORT << _CLASS_SHIFT | int(level)
     number = _IOPRIO_SET.get(os.uname().machine)
     if number is None:
-        raise OSError(0, "the call for it is not known on this kind of machine")
+        raise OSError(0, "setting the I/O priority is not supported on this CPU architecture")
     if _libc.syscall(number, _WHO_PROCESS, 0, value) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

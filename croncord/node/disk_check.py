@@ -39,29 +39,31 @@ class DiskCheck:
 
     def _found(self) -> Iterator[HealthCheck]:
         status = self._replica.status()
-        refusals = {"journal": status.refusal} if status.refusal else {}
+        refusals = {"Raft journal": status.refusal} if status.refusal else {}
         for name, failure in self._stores.items():
             if error := failure():
                 refusals[name] = f"{error.message}. {error.hint}"
         if refusals:
-            told = f"its disk refuses the {' and the '.join(refusals)}"
+            told = f"cannot write the {' and the '.join(refusals)} to disk"
             yield HealthCheck("disks", "bad", told, next(iter(refusals.values())))
         elif shortage := self._no_room():
-            advice = "Give output more room there with --output-bytes, or keep less of it."
-            yield HealthCheck("disks", "warning", f"output of runs is dropped: {shortage}", advice)
+            advice = (
+                "Raise --output-bytes on that node, free up disk space, or reduce log retention."
+            )
+            yield HealthCheck("disks", "warning", f"run logs are being dropped: {shortage}", advice)
         if not status.rolled_back:
             return
         now = self._clock.monotonic()
         if not status.is_settled or self._filled_at is None:
             self._filled_at = now
         if now - self._filled_at <= TOLD_SECONDS:
-            told = "its disk went back in time, as when a machine is restored from a snapshot; "
+            told = "its data was rolled back, for example by restoring a VM snapshot; "
             if not status.is_settled:
-                told += "it is filled anew and does not vote until then"
+                told += "the node is resyncing from the cluster and does not vote until it has caught up"
             else:
-                told += "it was filled anew"
+                told += "the node has resynced from the cluster"
             advice = (
-                "Nothing agreed is lost. To restore a machine of a cluster, start it with an empty "
-                "data directory instead."
+                "No committed data was lost. To restore a node, start it with an empty data directory instead of a "
+                "snapshot."
             )
             yield HealthCheck("disks", "warning", told, advice)

@@ -24,7 +24,7 @@ Meta = dict[str, Any]
 _TRIES: Final = 3
 """How often in a row a zygote may die without having forked anything."""
 _PAUSE_SECONDS: Final = 1.0
-_KEEPS_DYING: Final = "the process that starts scripts keeps dying"
+_KEEPS_DYING: Final = "the process that starts scripts keeps crashing"
 
 
 class Declined(Exception):
@@ -189,9 +189,9 @@ class Forker:
             self.has_given_up = True
             for wish in self._unanswered():
                 wish.ready.set_exception(Declined(_KEEPS_DYING))
-            log.warning("%s keeps dying; the Python shim starts all scripts", self._command[0])
+            log.warning("%s keeps crashing; using the Python shim for all runs", self._command[0])
             return
-        log.warning("the runner process ended; starting another")
+        log.warning("the process that starts scripts exited; restarting it")
         if self._deaths >= _TRIES:
             for wish in self._unanswered():
                 wish.ready.set_exception(StartRefused(_KEEPS_DYING))
@@ -199,7 +199,7 @@ class Forker:
         try:
             self._spawn()
         except OSError as error:  # counts as a death: the reader finds no socket and comes back
-            log.warning("the runner process cannot be started: %s", error)
+            log.warning("cannot restart the process that starts scripts: %s", error)
             return
         for wish in self._unanswered():
             if not wish.ready.done():  # called off while those before it were sent

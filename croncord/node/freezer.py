@@ -28,8 +28,14 @@ class Freezer:
     async def freeze(self, order: FreezeOrder) -> None:
         """Have this process stopped half a second from now. Raises Conflict while one is under way."""
         if self._under_way is not None and not self._under_way.done():
-            raise Conflict("this node is being frozen already", hint="Wait until it is over.")
-        _log.warning("frozen for a drill: %d s, asked by %s", order.seconds, order.by or "nobody")
+            raise Conflict(
+                "a drill is already freezing this node", hint="Wait until the drill has finished."
+            )
+        _log.warning(
+            "freezing this node for a drill: %d s, requested by %s",
+            order.seconds,
+            order.by or "an unknown user",
+        )
         path = str(Path(freezer_worker.__file__))
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-I", "-S", path, str(os.getpid()), str(order.seconds)),
@@ -42,7 +48,7 @@ class Freezer:
 
     async def _watch(self, process: asyncio.subprocess.Process) -> None:
         if await process.wait() == 0:
-            _log.warning("the drill is over, this node goes on")
+            _log.warning("the drill has finished; this node has resumed")
         else:
             # The first process of a container ignores the signal; nothing was frozen then.
             _log.warning("the drill could not freeze this node: its process did not stop")

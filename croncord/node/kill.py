@@ -164,7 +164,8 @@ def blind_spot() -> str:
     if _has_lists_of_children() or look(1) is not None:
         return ""
     return (
-        "this machine hides processes of other users, so what it started as one was not looked for"
+        "this host hides other users' processes, so processes that the script started as another user may still be "
+        "running"
     )
 
 
@@ -351,7 +352,7 @@ class Ending:
         try:
             yield from self._find()
         except OSError as error:
-            self.unseen = f"its processes could not be looked for: {error.strerror}"
+            self.unseen = f"could not list the script's processes: {error.strerror}"
 
     def _ask(self) -> None:
         # A second look finds what was forked during the first. Later ones get no TERM: they may be

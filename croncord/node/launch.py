@@ -28,14 +28,14 @@ from croncord.node.spawn import (
 )
 
 _STAGES: Final = {
-    "fork": "no process could be made for it",
-    "session": "the script could not get a session of its own",
-    "group": "the script cannot be brought into its control group",
-    "limits": "the limits and priorities of the job cannot be set",
-    "user": "the script cannot run as {user}",
-    "directory": "the working directory {directory} cannot be entered",
+    "fork": "cannot create a process for the script",
+    "session": "cannot create a process session for the script",
+    "group": "cannot move the script into its cgroup",
+    "limits": "cannot apply the job's resource limits and priorities",
+    "user": "cannot run the script as {user}",
+    "directory": "cannot change to the working directory {directory}",
     "script": "{user} cannot read the script at {script}",
-    "interpreter": "{interpreter} cannot be started",
+    "interpreter": "cannot start {interpreter}",
 }
 _FIRST_FREE_DESCRIPTOR = 3
 _NO_STATUS = 127
@@ -181,10 +181,10 @@ def _sentence(order: dict[str, Any], stumble: Stumble) -> str:
 def _why_not(interpreter: str, number: int) -> str:
     if number == errno.ENOENT:
         if os.path.exists(interpreter):
-            return "its own loader is missing; it may be built for another kind of machine"
-        return "there is no such file on this machine"
+            return "its dynamic loader is missing; it may be built for another platform"
+        return "no such file on this node"
     if number == errno.ENOEXEC:
-        return "it is not a program this machine can run"
+        return "not an executable format that this node can run"
     if number == errno.E2BIG:
-        return "the environment is too large for this machine"
+        return "the environment variables exceed this node's size limit"
     return ""

@@ -65,7 +65,7 @@ class Launcher:
         """Start them, and log which shim is in use."""
         await self._forker.start()
         if not PROGRAM.exists():
-            log.info("using the Python shim: the compiled shim was not built for this machine")
+            log.info("using the Python shim: the compiled shim was not built for this platform")
             return
         try:
             await self._start_compiled()
@@ -110,7 +110,7 @@ class Launcher:
         try:
             fcntl.lockf(code, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, latch)
         except OSError as error:
-            self._log_fallback(f"the data directory has no file locks ({error.strerror})")
+            self._log_fallback(f"the data directory does not support file locks ({error.strerror})")
             yield None
             return
 
@@ -119,8 +119,8 @@ class Launcher:
                 return await compiled.answer(number)
             except Declined as error:
                 if not compiled.has_given_up:  # which was logged
-                    where = " into a control group" if cgroup else ""
-                    self._log_fallback(f"it cannot be forked{where} ({error})")
+                    where = " into a cgroup" if cgroup else ""
+                    self._log_fallback(f"fork{where} failed ({error})")
             return await self.ask(directory, cgroup)()
 
         try:
@@ -177,7 +177,7 @@ def _check_programs(python: str) -> None:
     """Raise OSError unless the compiled shim runs here, and can become that Python."""
     status = subprocess.run([PROGRAM], check=False).returncode  # noqa: S603
     if status != _USAGE_STATUS:
-        raise OSError(f"{PROGRAM} ended with status {status}")
+        raise OSError(f"{PROGRAM} exited with status {status}")
     if not os.access(python, os.X_OK):
         raise OSError(f"{python} cannot be executed")
 

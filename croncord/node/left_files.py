@@ -57,7 +57,7 @@ async def keep_files(
         if packed is None:
             meta = rundir.read_json(str(directory), rundir.META) or {}
             if meta.get("boot") != boot_id():  # files that were written last may be cut short
-                raise StoreError("the machine was restarted before they were")
+                raise StoreError("the host rebooted before they were stored")
             packed = await asyncio.to_thread(_pack, directory, order)
         if not packed["count"] and not packed["left_out"]:
             return NO_FILES, ""
@@ -65,7 +65,7 @@ async def keep_files(
         stored = await _store(logs, key, directory / rundir.CONTENTS, started_at)
     except (CronCordError, OSError) as error:
         reason = error.message if isinstance(error, CronCordError) else os_error_text(error)
-        return NO_FILES, f"the files that it left could not be kept: {reason}"
+        return NO_FILES, f"could not store the run's artifacts: {reason}"
     files = RunFiles(
         count=packed["count"], bytes=packed["bytes"], left_out=packed["left_out"], stored=stored
     )
@@ -90,7 +90,7 @@ async def _store(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: dat
             continue
         if info.truncated_bytes or not info.complete:
             await logs.delete([key.files])
-            raise StoreError("its node has no room for them")
+            raise StoreError("not enough disk space on the node")
         return info
 
 
@@ -135,7 +135,7 @@ def _entries(parent: int, before: str = "", depth: int = 1) -> Iterator[_Entry]:
             if depth < DEPTH_MAX:
                 yield from _entries(directory, f"{name}/", depth + 1)
             else:
-                yield _Entry(name, parent, entry, f"it lies more than {DEPTH_MAX} directories deep")
+                yield _Entry(name, parent, entry, f"nested more than {DEPTH_MAX} directories deep")
         finally:
             os.close(directory)
 
@@ -162,17 +162,19 @@ class _Packer:
             raise _LeftOut(found.problem)
         name = found.name.encode()
         if len(name) > NAME_BYTES_MAX or max(map(len, name.split(b"/"))) > PART_BYTES_MAX:
-            raise _LeftOut(f"its name is longer than {NAME_BYTES_MAX} bytes")
+            raise _LeftOut(f"the name is longer than {NAME_BYTES_MAX} bytes")
         if found.name in self._names:
-            raise _LeftOut("another one is kept under the same name")
+            raise _LeftOut("another artifact has the same name")
         if len(self.files) == COUNT_MAX:
-            raise _LeftOut(f"{COUNT_MAX} files of a run are kept")
+            raise _LeftOut(f"exceeds the limit of {COUNT_MAX} artifacts per run")
         try:
             source = os.open(found.entry, _OPEN, dir_fd=found.parent)
         except OSError as error:
             # The kernel's words for a link that is not followed tell of too many of them.
             is_link = error.errno == errno.ELOOP
-            raise _LeftOut("it is a link" if is_link else os_error_text(error)) from error
+            raise _LeftOut(
+                "symbolic links are not stored" if is_link else os_error_text(error)
+            ) from error
         try:
             size, sha256 = self._copy(source)
         finally:
@@ -184,11 +186,11 @@ class _Packer:
     def _copy(self, source: int) -> tuple[int, str]:
         about = os.fstat(source)
         if not stat.S_ISREG(about.st_mode):
-            raise _LeftOut("it is no regular file")
+            raise _LeftOut("not a regular file")
         if self._uid not in (None, about.st_uid):
-            raise _LeftOut("it belongs to another user")
+            raise _LeftOut("owned by another user")
         if self.bytes + about.st_size > self._bytes_max:
-            raise _LeftOut(f"beyond limits.files_bytes, {self._bytes_max}")
+            raise _LeftOut(f"exceeds limits.files_bytes of {self._bytes_max} bytes")
         digest, size = hashlib.sha256(), 0
         # What is written to it from now on does not count.
         while piece := os.read(source, min(_STORED_AT_ONCE, about.st_size - size)):
@@ -248,5 +250,5 @@ def _told(left_out: list[LeftOutFile], count: int) -> str:
         for file in left_out[:TOLD_MAX]
     )
     more = f" and {count - TOLD_MAX} more" if count > TOLD_MAX else ""
-    files = "1 file that it left was" if count == 1 else f"{count} files that it left were"
-    return f"{files} not kept ({named}{more})"
+    files = "1 artifact was" if count == 1 else f"{count} artifacts were"
+    return f"{files} not stored ({named}{more})"

@@ -72,7 +72,7 @@ class MemberLink:
         Who does not answer in time is given up: what was asked may yet be done.
         """
         if self.is_closed:
-            raise Unreachable(f"{self.url} is not connected")
+            raise Unreachable(f"not connected to {self.url}")
         number = next(self._numbers)
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         body = self._outgoing.wrap(_encode(Asked(number, question)))  # type: ignore[arg-type]
@@ -84,7 +84,7 @@ class MemberLink:
         except OSError as error:  # a TimeoutError too
             self._is_given_up = True
             self._listening.cancel()
-            raise OutcomeUnknown(f"{self.url} does not answer: {os_error_text(error)}") from error
+            raise OutcomeUnknown(f"{self.url} is not responding: {os_error_text(error)}") from error
         finally:
             self._waiting.pop(number, None)
         if answer.failure is not None:
@@ -111,7 +111,7 @@ class MemberLink:
         await asyncio.wait([self._listening])
 
     async def _listen(self, on_told: Callable[[Told], None]) -> None:
-        reason = "the connection ended"
+        reason = "the connection was closed"
         try:
             while True:
                 length = length_of(await self._reader.read(4))
@@ -130,7 +130,7 @@ class MemberLink:
             self._writer.close()
             for waiting in self._waiting.values():
                 if not waiting.done():
-                    waiting.set_exception(OutcomeUnknown(f"{self.url} did not answer: {reason}"))
+                    waiting.set_exception(OutcomeUnknown(f"{self.url} did not respond: {reason}"))
 
 
 async def connect(
@@ -157,7 +157,7 @@ async def connect(
                 writer.close()
                 raise
     except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
-        raise Unreachable(f"{url} does not answer: {os_error_text(error)}") from error
+        raise Unreachable(f"{url} is not responding: {os_error_text(error)}") from error
     nonces = {"worker_nonce": nonce, "member_nonce": member_nonce}
     link = MemberLink(
         url,
@@ -199,7 +199,9 @@ async def _answer(url: str, reader: asyncio.StreamReader) -> "_Chunks":
     status = head.split(b" ", 2)[1]
     if status != b"200":
         told = (await reader.read(_REFUSAL_BYTES)).decode(errors="replace")
-        raise Unreachable(f"{url} refused with {status.decode()}: {_detail(told)}")
+        raise Unreachable(
+            f"{url} rejected the request with HTTP status {status.decode()}: {_detail(told)}"
+        )
     return _Chunks(reader)
 
 

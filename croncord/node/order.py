@@ -66,14 +66,14 @@ def find_account(user: str) -> Account:
         entry = pwd.getpwnam(user) if user else pwd.getpwuid(own_uid)
     except KeyError:
         if user:
-            raise StartRefused(f"there is no user {user} on this machine") from None
+            raise StartRefused(f"the user {user} does not exist on this node") from None
         # A container may run under a number that has no name.
         own = str(own_uid)
         return Account(own, _FALLBACK_HOME, _FALLBACK_SHELL, own_uid, os.getegid(), (), False)
     is_other = entry.pw_uid != own_uid
     if is_other and own_uid != 0:
         raise StartRefused(
-            f"CronCord does not run as root on this machine, so it cannot start a script as {user}"
+            f"CronCord is not running as root on this node, so it cannot run a script as {user}"
         )
     return Account(
         name=entry.pw_name,
@@ -134,7 +134,7 @@ def draw_up(
     Blocks. Raises StartRefused when this machine cannot run the script, OSError.
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
-        raise StartRefused(f"limits.cpu_percent cannot be held on this node: {groups.lacking}")
+        raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
     account = find_account(request.user)
     prepared = prepare_script(request.script)
     name = directory_name(request.key)
@@ -314,8 +314,8 @@ def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest)
     if place is None:
         closed = (str(path) for path in (runs, *runs.parents) if not _lets_pass(path))
         raise StartRefused(
-            f"{account.name} cannot enter the data directory, and no temporary directory is writable "
-            f"and has room for the script; make room in /tmp, or run: chmod o+x {shlex.join(closed)}"
+            f"the user {account.name} cannot access the data directory, and no writable temporary directory has "
+            f"space for the script; free up space in /tmp, or run: chmod o+x {shlex.join(closed)}"
         )
     prefix = f"croncord-{posixpath.basename(directory)}-"
     outside = partial(tempfile.mkdtemp, prefix=prefix, dir=place)

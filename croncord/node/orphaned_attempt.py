@@ -48,16 +48,16 @@ async def conclude(
     ending = None
     outcome = "lost"
     if (meta or {}).get("boot") != boot_id():
-        detail = "the machine was restarted while it ran"
+        detail = "the host rebooted during the run"
     else:
         group = _group(directory)
         find = _finder(directory, key, group)
         ending = await _end(find, _grace_seconds(directory), group)
-        outcome, detail = "runner_killed", "the process that watched over it was killed"
+        outcome, detail = "runner_killed", "the run's supervisor process was killed"
         if ending.asked:
-            detail += f"; {ending.asked} processes of the script were ended"
+            detail += f"; {ending.asked} of the script's processes were terminated"
     if killed_at is not None:
-        detail = "the process that watched over it did not answer and was ended with the script"
+        detail = "the run's supervisor process did not respond and was killed along with the script"
     result = plain_result(outcome, detail, time.time_ns() // 1_000_000)
     result["started_ms"] = started_ms
     if ending is not None:

@@ -97,7 +97,7 @@ class OutputsAtMembers:
         while True:
             link = self._attachment.link
             if link is None:
-                raise Unreachable("no member of the cluster answers this worker")
+                raise Unreachable("this worker cannot reach any member of the cluster")
             question = ReadOutput(key=key, holders=tuple(holders), offset=offset)
             pieces = await link.ask(question, Pieces)
             for chunk in pieces.chunks:
@@ -126,7 +126,9 @@ class OutputsAtMembers:
             except CronCordError as error:
                 if not feed.link.is_closed:
                     raise  # the store refuses
-                log.info("run %s hands its output to another member: %s", key.run_id, error.message)
+                log.info(
+                    "sending the logs of run %s to another member: %s", key.run_id, error.message
+                )
 
     async def _begin(self, key: LogKey, feed: _Feed) -> None:
         """Find a member that takes it, however long that lasts."""
@@ -137,7 +139,7 @@ class OutputsAtMembers:
                     feed.link = await self._link_to(url)
                     feed.end = await feed.link.ask(question, int)
                 except CronCordError as error:
-                    log.info("%s does not take output of run %s: %s", url, key.run_id, error)
+                    log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
                 else:
                     return
             await asyncio.sleep(RETRY_SECONDS)

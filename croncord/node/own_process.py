@@ -21,7 +21,7 @@ def raise_open_files() -> None:
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     except (OSError, ValueError) as error:  # Python reports EPERM as a ValueError
-        log.warning("the limit of open files stays at %d: %s", soft, error)
+        log.warning("cannot raise the open file limit above %d: %s", soft, error)
 
 
 def restore_open_files(pid: int) -> None:
@@ -50,12 +50,16 @@ class OwnProcess:
         return (
             counter(
                 "process_cpu_seconds_total",
-                "Processor time of this process",
+                "Total user and system CPU time of this process in seconds",
                 [({}, spent.user + spent.system)],
             ),
-            gauge("process_resident_memory_bytes", "Memory of this process", memory.rss),
-            gauge("process_open_fds", "Open descriptors", self._process.num_fds()),
-            gauge("process_max_fds", "How many it may open", descriptors),
-            gauge("process_threads", "Threads", threads),
-            gauge("process_start_time_seconds", "When this process began", began),
+            gauge("process_resident_memory_bytes", "Resident memory size in bytes", memory.rss),
+            gauge("process_open_fds", "Number of open file descriptors", self._process.num_fds()),
+            gauge("process_max_fds", "Maximum number of open file descriptors", descriptors),
+            gauge("process_threads", "Number of threads in this process", threads),
+            gauge(
+                "process_start_time_seconds",
+                "Start time of this process in seconds since the Unix epoch",
+                began,
+            ),
         )

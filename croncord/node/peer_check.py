@@ -96,7 +96,7 @@ class PeerCheck:
             async with asyncio.timeout(ANSWER_SECONDS):
                 return await self._answer_of(http)
         except (CronCordError, TimeoutError):
-            return PeerAnswer(None, "does not answer")
+            return PeerAnswer(None, "is not responding")
 
     async def _answer_of(self, http: str) -> PeerAnswer:
         problem = ""
@@ -105,7 +105,7 @@ class PeerCheck:
         except NotFound:
             pass  # an older release
         except RefusedCall as refusal:
-            problem = f"refuses this node: {refusal.reason}"
+            problem = f"rejects requests from this node: {refusal.reason}"
         return PeerAnswer(PeerStatus(has_leader=await self._peers.is_ready(http)), problem)
 
 

@@ -111,7 +111,7 @@ class HttpPeers:
             ) as response:
                 return response.status == 200
         except (aiohttp.ClientError, OSError) as error:
-            raise Unreachable(f"{node_http} does not answer: {_why(error)}") from error
+            raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
 
     async def clock(self, node_http: str) -> ClockReading:
         """Ask another node for the time. Raises NotFound from an older release, Unreachable."""
@@ -265,7 +265,9 @@ class HttpPeers:
                 parts.append(data)
                 size += len(data)
                 if size > bytes_max:
-                    raise Unreachable(f"{node_http} answers with more than {bytes_max} bytes")
+                    raise Unreachable(
+                        f"the response from {node_http} is larger than {bytes_max} bytes"
+                    )
         return b"".join(parts)
 
     @asynccontextmanager
@@ -311,10 +313,10 @@ class HttpPeers:
                     raise await _refusal(response, node_http)
                 yield response
         except aiohttp.SocketTimeoutError as error:
-            raise _QuietError(f"{node_http} has been quiet for {read_seconds:g} s") from error
+            raise _QuietError(f"{node_http} sent no data for {read_seconds:g} s") from error
         except (aiohttp.ClientError, OSError) as error:
             # TimeoutError, for connecting, is an OSError.
-            raise Unreachable(f"{node_http} does not answer: {_why(error)}") from error
+            raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
 
     def _secured(self, url: URL) -> URL:
         if self._tls is None or not self._tls.required or url.scheme == "https":
@@ -326,7 +328,9 @@ class RefusedCall(Unreachable):
     """The node answers, and takes no calls of this one: another cluster secret, or a clock far off."""
 
     def __init__(self, node_http: str, reason: str) -> None:
-        super().__init__(f"{node_http} refused with {Unauthenticated.status}: {reason}")
+        super().__init__(
+            f"{node_http} rejected the request with HTTP status {Unauthenticated.status}: {reason}"
+        )
         self.reason = reason
 
 
@@ -336,21 +340,26 @@ class _QuietError(Unreachable):
 
 def _why(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return f"its certificate is not good: {error.certificate_error}"
+        return f"its TLS certificate is invalid: {error.certificate_error}"
     return os_error_text(error)
 
 
 async def _refusal(response: aiohttp.ClientResponse, node_http: str) -> CronCordError:
     detail = (await response.content.read(1000)).decode(errors="replace")
     if response.status == 404:
-        return NotFound(f"{node_http} does not have that")
+        return NotFound(f"{node_http} does not have the requested data")
     if response.status == Unauthenticated.status:
         return RefusedCall(node_http, _detail(detail))
     if response.status == Conflict.status:
         return Conflict(f"{node_http}: {detail}")
     if response.status == StoreError.status:
-        return StoreError(f"{node_http} cannot read it: {detail}", hint="Look at that node's log.")
-    return Unreachable(f"{node_http} refused with {response.status}: {detail}")
+        return StoreError(
+            f"{node_http} cannot read the requested data: {detail}",
+            hint="Check the daemon log of that node.",
+        )
+    return Unreachable(
+        f"{node_http} rejected the request with HTTP status {response.status}: {detail}"
+    )
 
 
 class _Problem(msgspec.Struct):
@@ -369,7 +378,7 @@ def _decoded(decode: Callable[[bytes], _Answer], answer: bytes, node_http: str) 
     try:
         return decode(answer)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Unreachable(f"{node_http} gave an answer that makes no sense: {error}") from error
+        raise Unreachable(f"{node_http} sent an invalid response: {error}") from error
 
 
 def _path(key: LogKey) -> str:

@@ -30,9 +30,9 @@ def pressure(room: Room) -> str:
     """Return what the machine is short of, as half a sentence; empty when it is fine."""
     short = []
     if room.memory_bytes < MEMORY_SHARE * room.memory_total_bytes:
-        short.append(f"memory ({room.memory_bytes >> 20} MiB are left)")
+        short.append(f"memory ({room.memory_bytes >> 20} MiB free)")
     if room.disk_bytes < min(DISK_BYTES, DISK_SHARE * room.disk_total_bytes):
-        short.append(f"disk ({room.disk_bytes >> 20} MiB are left)")
+        short.append(f"disk space ({room.disk_bytes >> 20} MiB free)")
     if room.threads < THREADS_SHARE * room.threads_total:
-        short.append(f"processes ({room.threads} are left)")
-    return "short of " + ", ".join(short) if short else ""
+        short.append(f"process slots ({room.threads} free)")
+    return "low on " + ", ".join(short) if short else ""

@@ -94,7 +94,9 @@ class Reporter:
             # The leader notices the silence by itself; the next report tries again.
             if self._reached_leader:
                 log.warning(
-                    "the leader %s did not take a report: %s", leader.name, os_error_text(error)
+                    "could not send a status report to the leader %s: %s",
+                    leader.name,
+                    os_error_text(error),
                 )
             self._reached_leader = False
         else:

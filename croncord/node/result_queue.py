@@ -120,12 +120,14 @@ class ResultQueue:
                 outcome = await self._replica.propose(command)
             except CronCordError as error:
                 # Kept, and said again: the state machine ignores what it knows already.
-                log.warning("%d results are not agreed yet: %s", len(self._results), error)
+                log.warning("could not commit %d run results yet: %s", len(self._results), error)
                 await self._clock.sleep(pause_seconds)
                 pause_seconds = min(2 * pause_seconds, LONGEST_PAUSE_SECONDS)
                 continue
             if outcome.refusal is not None:
-                log.error("the cluster refused %d results: %s", len(batch), outcome.refusal.message)
+                log.error(
+                    "the cluster rejected %d run results: %s", len(batch), outcome.refusal.message
+                )
             pause_seconds = FIRST_PAUSE_SECONDS
             await self._on_agreed(batch)
             del self._results[: len(batch)]

@@ -106,7 +106,7 @@ class ProcessRunner:
         keys = await asyncio.to_thread(self._survey)
         await self._forker.start()
         if not self._groups.is_used:
-            log.info("runs get no control groups: %s", self._groups.lacking)
+            log.info("runs will not use cgroups: %s", self._groups.lacking)
         self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
         for key in keys:
             supervision, launched = self._supervision(key), asyncio.Event()
@@ -178,7 +178,9 @@ class ProcessRunner:
             self._attempts.pop(key, None)
         await asyncio.to_thread(self._remove, ended)
         if running:
-            raise Conflict(f"these have not ended: {', '.join(map(order.directory_name, running))}")
+            raise Conflict(
+                f"these runs have not finished: {', '.join(map(order.directory_name, running))}"
+            )
 
     def _is_running(self, key: LogKey) -> bool:
         attempt = self._attempts.get(key)
@@ -221,7 +223,11 @@ class ProcessRunner:
                 launched.set()
                 crowd.note_start()
         except (StartRefused, OSError) as error:
-            reason = error if isinstance(error, StartRefused) else f"its directory: {error}"
+            reason = (
+                error
+                if isinstance(error, StartRefused)
+                else f"cannot prepare the run directory: {error}"
+            )
             result = plain_result("start_failed", str(reason), now_ms)
             try:
                 await asyncio.to_thread(order.write_end, self._runs, request.key, result, now_ms)
@@ -265,9 +271,9 @@ class ProcessRunner:
         for directory in sorted(self._runs.iterdir()):
             key = order.key_of(directory.name)
             if key is None:
-                log.warning("%s is no run's directory; it is left alone", directory)
+                log.warning("ignoring %s: not a run directory", directory)
             elif rundir.take(str(directory), {}):
-                log.warning("attempt %d of run %s was ordered and never started", *_names(key))
+                log.warning("attempt %d of run %s was prepared but never started", *_names(key))
                 order.remove_directory(directory)
             else:
                 keys.append(key)
@@ -282,7 +288,7 @@ class ProcessRunner:
     def _known(self, key: LogKey) -> _Attempt:
         attempt = self._attempts.get(key)
         if attempt is None:
-            raise NotFound(f"this node does not know attempt {key.attempt} of run {key.run_id}")
+            raise NotFound(f"attempt {key.attempt} of run {key.run_id} was not found on this node")
         return attempt
 
     def _supervision(self, key: LogKey) -> Supervision:

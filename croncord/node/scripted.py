@@ -133,11 +133,11 @@ class ScriptedRunner:
     async def fetch_files(self, key: LogKey, before: Iterable[Run]) -> Path:
         """Refuse: scripts that are played leave no files."""
         names = ", ".join(run.job for run in before)
-        raise NotFound(f"nobody has the files of {names} for run {key.run_id}")
+        raise NotFound(f"no node has the artifacts of {names} for run {key.run_id}")
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
         """Refuse: scripts that are played read no files."""
-        raise NotFound(f"nobody has the files of run {run.id} for run {key.run_id}")
+        raise NotFound(f"no node has the input files of run {run.id} for run {key.run_id}")
 
     async def wait(self, key: LogKey) -> ProcessEnd:
         """Return when the script has been played to its end. Raises NotFound."""
@@ -177,7 +177,7 @@ class ScriptedRunner:
         for key in set(keys) - set(running):
             parts.pop(key, None)
         if running:
-            raise Conflict(f"these have not ended: {running}")
+            raise Conflict(f"these runs have not finished: {running}")
 
     async def stop(self) -> None:
         """Let go; the machine goes on."""
@@ -185,7 +185,7 @@ class ScriptedRunner:
     def _part(self, key: LogKey) -> Part:
         part = self._machine.parts.get(key)
         if part is None:
-            raise NotFound(f"this node does not know attempt {key.attempt} of run {key.run_id}")
+            raise NotFound(f"attempt {key.attempt} of run {key.run_id} was not found on this node")
         return part
 
     async def _hand_over(self, part: Part) -> LogInfo:

@@ -68,7 +68,7 @@ def become_shim(
         meta = {"boot": boot_id(), "pid": os.getpid(), "started": me.started if me else 0}
         shim = _new_shim(is_inside=is_inside) if rundir.take(".", meta) else None
     except OSError as error:
-        tell(f"its directory cannot be used: {error.strerror}", {})
+        tell(f"cannot use the run directory: {error.strerror}", {})
         os._exit(1)
     if shim is not None:
         shim.see_through(lambda: tell("", meta))
@@ -93,7 +93,7 @@ def redirect_descriptors() -> None:
 def _new_shim(*, is_inside: bool) -> "Shim":
     order = rundir.read_json(".", rundir.ORDER)
     if order is None:
-        raise FileNotFoundError(0, "the order in it is missing or damaged")
+        raise FileNotFoundError(0, "the launch spec is missing or corrupted")
     return Shim(order, open_files(), is_inside=is_inside)
 
 
@@ -212,7 +212,7 @@ class Shim:
         while self._ending is None and (wait_seconds := start_at - time.monotonic()) > 0:
             self._loop.poll_once(wait_seconds)
         if self._ending is not None:
-            self._notes.append("it was ended before it started")
+            self._notes.append("the run was killed before the script started")
 
     def _begin(self, at: float) -> None:
         self._started = at
@@ -227,10 +227,10 @@ class Shim:
         except OSError as error:
             group.remove()
             if self._order["cpu_percent"] is not None:
-                told = f"limits.cpu_percent cannot be held: {error.strerror}"
+                told = f"cannot enforce limits.cpu_percent: {error.strerror}"
                 raise LaunchError(told) from error
             # All else works without a group as well: the tree is looked at and searched for.
-            self._notes.append(f"it ran without a control group: {error.strerror}")
+            self._notes.append(f"the script ran without a cgroup: {error.strerror}")
             return
         self._group = group
         self._gauge = Gauge(self._order["memory_bytes"], self._order["processes"], group)
@@ -241,7 +241,7 @@ class Shim:
         except JoinError as error:
             if self._group is None or self._order["cpu_percent"] is not None:
                 raise
-            self._notes.append(f"it ran without a control group: {error}")
+            self._notes.append(f"the script ran without a cgroup: {error}")
             self._group.remove()
         self._group = None
         self._gauge = Gauge(self._order["memory_bytes"], self._order["processes"])
@@ -402,9 +402,9 @@ class Shim:
         self._note_leftovers()
         survivors = list(self._ending.survivors) if self._ending else []
         if len(survivors) > _NAMED_SURVIVORS:
-            self._notes.append(f"{len(survivors)} processes survived")
+            self._notes.append(f"{len(survivors)} processes could not be killed")
         if self._capture.dropped_bytes:
-            self._notes.append(f"{self._capture.dropped_bytes} bytes of output were dropped")
+            self._notes.append(f"{self._capture.dropped_bytes} bytes of logs were dropped")
         ended = boottime() if self._ended is None else self._ended
         result: dict[str, Any] = {
             "outcome": self._outcome,
@@ -445,12 +445,12 @@ class Shim:
             try:
                 left = sorted(process.pid for process in self._find())
             except OSError as error:
-                self._notes.append(f"what it left running was not looked for: {error.strerror}")
+                self._notes.append(f"could not check for leftover processes: {error.strerror}")
         if left:
             self._cpu_seconds += cpu_seconds(left)
             named = ", ".join(str(pid) for pid in left[:_NAMED_LEFTOVERS])
             self._notes.append(
-                f"{len(left)} processes it started still run and were left alone (pid {named})"
+                f"{len(left)} processes started by the script are still running and were not killed (pid {named})"
             )
 
 

@@ -77,7 +77,10 @@ class ShimHandle:
                 if await self._ask_to_kill(grace_seconds):
                     return
         if self.process() is not None:
-            log.warning("the shim of run %s does not answer; ending it", self._key.run_id)
+            log.warning(
+                "the supervisor process (shim) of run %s is not responding; killing it",
+                self._key.run_id,
+            )
             self.forced_at = datetime.now(UTC)
             await orphaned_attempt.end_shim(self._directory, shim, self._key, grace_seconds)
 

@@ -142,6 +142,6 @@ def enter(order: Mapping[str, Any]) -> str:
         if order["directory_is_wanted"]:
             raise
         os.chdir(FALLBACK_DIRECTORY)
-        said = f"the home directory {order['directory']} cannot be entered ({error.strerror}); "
-        return f"{said}it ran in {FALLBACK_DIRECTORY}"
+        said = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
+        return f"{said}the script ran in {FALLBACK_DIRECTORY}"
     return ""

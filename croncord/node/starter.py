@@ -66,7 +66,9 @@ def job_secrets(state: ClusterState, spec: JobSpec, vault: Vault | None) -> dict
     for name in spec.secrets:
         secret = state.secrets.get(name)
         if secret is None or vault is None or not secret.is_for(spec.tags):
-            raise NotFound(f"the secret {name} is not there for this job any more")
+            raise NotFound(
+                f"the secret {name} no longer exists or is no longer available to this job"
+            )
         found[name] = vault.open(name, secret.sealed)
     return found
 
@@ -79,8 +81,10 @@ def given_secrets(run: Run, vault: Vault | None) -> dict[str, str]:
             assert vault is not None, "nothing was sealed without one"
             found[given.name] = vault.open(PARAMETER_SEAL + given.name, given.sealed)
         except StoreError as error:
-            message = f"the value of {given.name} was sealed with another cluster secret"
-            raise StoreError(message, hint="Start the job again with that value.") from error
+            message = (
+                f"the secret parameter {given.name} was encrypted with a different cluster secret"
+            )
+            raise StoreError(message, hint="Start the job again and re-enter the value.") from error
     return found
 
 
@@ -169,9 +173,9 @@ class Starter:
         run = await self._wait_until_due(key)
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
-            raise _NotStarted("the definition of its job is gone")
+            raise _NotStarted("the job definition no longer exists")
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
-            detail = "it was claimed, not started in time, and is too late now"
+            detail = "the node claimed the run but did not start it before its start window closed"
             return self._ended(key, RunState.LOST, Reason.NODE_RESTARTED, detail)
         before = (self._row(run_id) for run_id in run.joined or (run.upstream,) if run_id)
         upstream = [each for each in before if each is not None]
@@ -179,7 +183,7 @@ class Starter:
         try:
             files.upstream = await self._files_before(key, upstream)
             if run.given is not None:
-                told = "the files that it was started with"
+                told = "the run's input files"
                 files.given = await self._fetched(key, lambda: self._fetch_given(key, run), told)
             return await self._start_with(key, job, upstream, files)
         finally:
@@ -199,7 +203,7 @@ class Starter:
                 raise _NotStarted(error.message) from error
             run = self._current(key)
         if run.kill is not None:
-            detail = "it was ended before it started"
+            detail = "the run was killed before the script started"
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
         try:
             secrets = job_secrets(self._replica.state, job.spec, self._vault)
@@ -226,7 +230,7 @@ class Starter:
         if not upstream:
             return None
         jobs = ", ".join(run.job for run in upstream)
-        told = f"the files of {jobs}, after which it runs,"
+        told = f"the upstream artifacts from {jobs}"
         return await self._fetched(key, lambda: self._fetch_files(key, upstream), told)
 
     async def _fetched(
@@ -239,7 +243,7 @@ class Starter:
                 return await fetch()
             except (CronCordError, OSError) as error:
                 if self._clock.monotonic() >= give_up_at:
-                    raise _NotStarted(f"{told} are not to be had: {error}") from error
+                    raise _NotStarted(f"could not fetch {told}: {error}") from error
             await self._clock.sleep(_RETRY_SECONDS)
         return None
 
@@ -266,10 +270,10 @@ class Starter:
                 return run
             by_leader, by_machine = self._early_seconds(run)
             if by_leader > SET_BACK_SECONDS:
-                raise _NotStarted("the clock was set back after it had been given to this node")
+                raise _NotStarted("the clock was set back after the run was assigned to this node")
             if by_machine > SET_BACK_SECONDS and by_leader < -SET_BACK_SECONDS:
                 behind_seconds = by_machine - by_leader
-                raise _NotStarted(f"its node's clock is {behind_seconds:.0f} s behind the leader's")
+                raise _NotStarted(f"the node's clock is {behind_seconds:.0f} s behind the leader's")
             # To the millisecond: clocks are not exact enough for steps much shorter.
             wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
             if wait_seconds > 0:

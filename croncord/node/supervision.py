@@ -101,8 +101,8 @@ class Supervision:
         try:
             await self._follow(spool)
         except CronCordError as error:  # the result counts more than its output
-            log.exception("the output of run %s could not be stored", self.key.run_id)
-            note = f"its output could not be stored: {error.message}"
+            log.exception("could not store the logs of run %s", self.key.run_id)
+            note = f"could not store the run's logs: {error.message}"
         text = spool.result or self._written_result() or await self._settle(spool, None)
         result: dict[str, Any] = json.loads(text)
         if self.shim.forced_at is not None and result["outcome"] == "exited":
@@ -185,7 +185,7 @@ class Supervision:
             try:
                 return await call()
             except CronCordError as error:
-                log.warning("the store refuses output of run %s: %s", self.key.run_id, error)
+                log.warning("cannot write the logs of run %s: %s", self.key.run_id, error)
                 if give_up_at is None and self.shim.process() is None:
                     give_up_at = time.monotonic() + STORE_SECONDS
                 if give_up_at is not None and time.monotonic() >= give_up_at:
@@ -241,7 +241,9 @@ def _survivors_note(result: dict[str, Any]) -> str:
     if not pids or result["outcome"] == "killed":
         return ""
     named = ", ".join(map(str, pids[:_NAMED_SURVIVORS]))
-    return f"still alive after KILL: pid {named}{' and more' if pids[_NAMED_SURVIVORS:] else ''}"
+    return (
+        f"still running after SIGKILL: pid {named}{' and more' if pids[_NAMED_SURVIVORS:] else ''}"
+    )
 
 
 def _instant(since_1970_ms: int) -> datetime:

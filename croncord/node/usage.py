@@ -116,10 +116,12 @@ class Gauge:
         has_memory, has_processes = self._memory_bytes is not None, self._processes is not None
         broken = self._group.broken(memory=has_memory, processes=has_processes)
         if broken == "limit_memory":
-            self.detail = f"it wanted more memory than its limit of {self._memory_bytes} bytes"
+            self.detail = (
+                f"the script tried to exceed its memory limit of {self._memory_bytes} bytes"
+            )
         elif broken:
             self.detail = (
-                f"it wanted more processes and threads than its limit of {self._processes}"
+                f"the script tried to exceed its limit of {self._processes} processes and threads"
             )
         return broken
 
@@ -127,8 +129,8 @@ class Gauge:
         is_held = self._group is not None and self._group.holds_processes
         if self._processes is not None and not is_held and usage.threads > self._processes:
             self.detail = (
-                f"it had {usage.threads} processes and threads at once, "
-                f"more than its limit of {self._processes}"
+                f"the script had {usage.threads} processes and threads at once, more than its limit of "
+                f"{self._processes}"
             )
             return "limit_processes"
         is_held = self._group is not None and self._group.holds_memory
@@ -137,7 +139,9 @@ class Gauge:
         used = proportional_bytes(os.getpid())
         if used <= self._memory_bytes:
             return ""
-        self.detail = f"it used {used} bytes of memory, more than its limit of {self._memory_bytes}"
+        self.detail = (
+            f"the script used {used} bytes of memory, more than its limit of {self._memory_bytes}"
+        )
         return "limit_memory"
 
 

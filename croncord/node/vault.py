@@ -51,8 +51,8 @@ class SecretVault:
                 value = cipher.decrypt(nonce, data, name.encode())
                 return value.decode(errors="surrogateescape")
         raise StoreError(
-            f"the secret {name} cannot be read with this node's cluster secret",
-            hint=f"The cluster secret was changed: set the value again (croncord secret set {name}).",
+            f"cannot decrypt the secret {name} with this node's cluster secret",
+            hint=f"The cluster secret has changed. Set the value again: croncord secret set {name}",
         )
 
 

@@ -80,7 +80,7 @@ class Zygote:
         try:
             pid, is_inside = _fork(group)
         except OSError as error:
-            self._tell("failed", wish, f"no process could be made for it: {error.strerror}")
+            self._tell("failed", wish, f"cannot create a process for the script: {error.strerror}")
             return True
         if pid:
             self._children[pid] = wish

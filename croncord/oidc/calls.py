@@ -31,7 +31,7 @@ class Answer(NamedTuple):
         try:
             return msgspec.json.decode(self.body, type=kind)
         except msgspec.MsgspecError as error:
-            raise ProviderFailed(f"{self.host} answered what cannot be read: {error}") from None
+            raise ProviderFailed(f"{self.host} sent an invalid response: {error}") from None
 
 
 class _Refusal(msgspec.Struct):
@@ -45,7 +45,7 @@ def require_private(url: str) -> None:
     """Raise ProviderFailed for an address on whose way somebody could listen."""
     if not is_private_way(url):
         raise ProviderFailed(
-            f"the identity provider names {url[:200]!r}, which is no https address"
+            f"the identity provider uses the endpoint {url[:200]!r}, which is not an HTTPS URL"
         )
 
 
@@ -77,11 +77,11 @@ async def ask(
             body = await _read(answer.content)
             status, media = answer.status, answer.content_type
     except TimeoutError:
-        raise ProviderFailed(f"{host} did not answer within {ANSWER_SECONDS:.0f} s") from None
+        raise ProviderFailed(f"{host} did not respond within {ANSWER_SECONDS:.0f} s") from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise ProviderFailed(f"{host} cannot be reached: {os_error_text(error)}") from None
     if status != 200:
-        raise ProviderFailed(f"{host} answered {status}{_reason(body)}")
+        raise ProviderFailed(f"{host} responded with HTTP status {status}{_reason(body)}")
     return Answer(host, media, body)
 
 
@@ -91,7 +91,7 @@ async def _read(content: aiohttp.StreamReader) -> bytes:
     async for chunk in content.iter_any():
         body += chunk
         if len(body) > ANSWER_BYTES_MAX:
-            raise ValueError(f"its answer is longer than {ANSWER_BYTES_MAX} bytes")
+            raise ValueError(f"the response is larger than {ANSWER_BYTES_MAX} bytes")
     return bytes(body)
 
 

@@ -28,8 +28,8 @@ def person_from(claims: Mapping[str, Any], settings: Settings) -> Person:
     reach = reach_of([str(group) for group in groups], settings.group_roles, default)
     if reach is None:
         raise Forbidden(
-            f"{name} is known, and in no group that may do anything here",
-            hint="Ask who looks after CronCord to give one of your groups a role.",
+            f"{name} is not in any group that has a role in CronCord",
+            hint="Ask a CronCord administrator to grant a role to one of your groups.",
         )
     account = Account(issuer=settings.oidc_issuer, subject=claims["sub"])
     return Person(account, name, reach.role, reach.grants)
@@ -40,12 +40,12 @@ def _name(claims: Mapping[str, Any], claim: str) -> str:
     name = claims.get(found)
     if not isinstance(name, str) or not name:
         raise Forbidden(
-            f"the identity provider does not tell your name in the claim {found!r}",
-            hint="Have it told there, or name another claim with oidc_name_claim.",
+            f"the identity provider did not send your user name in the claim {found!r}",
+            hint="Configure the identity provider to send this claim, or choose another claim with oidc_name_claim.",
         )
     if found == "email" and claims.get("email_verified") is False:
         raise Forbidden(
-            f"the identity provider has not verified that {name} is yours",
-            hint="Verify the address there, then sign in again.",
+            f"the identity provider has not verified your email address {name}",
+            hint="Verify your email address with the identity provider, then sign in again.",
         )
     return name

@@ -12,8 +12,8 @@ from croncord.domain.identity_provider import ProviderFailed
 from croncord.oidc.calls import ask
 
 _HINT: Final = (
-    "Add User.Read to oidc_scope, or have Entra ID tell only the groups that are assigned to the "
-    "application; see docs/security.md."
+    "Add User.Read to oidc_scope, or configure Entra ID to send only the groups assigned to the application. See "
+    "docs/sso.md."
 )
 
 
@@ -34,7 +34,7 @@ async def all_groups(graph: str, access_token: str) -> list[str]:
 
     Raises ProviderFailed: what somebody may cannot be told without.
     """
-    why = "you are in more groups than the identity provider puts into its answer"
+    why = "you are in more groups than the identity provider can list in a token"
     if not graph:
         raise ProviderFailed(why, hint=_HINT)
     try:
@@ -44,5 +44,7 @@ async def all_groups(graph: str, access_token: str) -> list[str]:
             headers={"Authorization": f"Bearer {access_token}"},
         )
     except ProviderFailed as error:
-        raise ProviderFailed(f"{why}, and {error.message}", hint=_HINT) from None
+        raise ProviderFailed(
+            f"{why}, and looking them up failed: {error.message}", hint=_HINT
+        ) from None
     return answer.read(_Memberships).value

@@ -29,9 +29,9 @@ def read_id_token(
     # Who else may read the token could have had it made: then it must say that it was for us.
     others = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
     if claims.get("azp", None if others else client_id) != client_id:
-        raise _untrusted("it was made for another party (azp)")
+        raise _untrusted("it was issued to another client (azp)")
     if not hmac.compare_digest(str(claims["nonce"]).encode(errors="replace"), nonce.encode()):
-        raise _untrusted("it belongs to another sign-in (nonce)")
+        raise _untrusted("it belongs to a different sign-in attempt (nonce)")
     return claims
 
 
@@ -64,19 +64,21 @@ def _key(header: Key, keys: Iterable[Key]) -> Any:
     algorithm = header.get("alg")
     if algorithm not in ALGORITHMS:
         raise _untrusted(
-            f"the algorithm {str(algorithm)[:20]!r} is not accepted",
-            hint="Choose a signing key for CronCord at the provider, such as one for RS256.",
+            f"the signing algorithm {str(algorithm)[:20]!r} is not accepted",
+            hint="Configure a signing key for CronCord at the identity provider, for example an RS256 key.",
         )
     found = [key for key in keys if key.get("use", "sig") == "sig"]
     if "kid" in header:
         found = [key for key in found if key.get("kid") == header["kid"]]
     if len(found) != 1:
-        raise jwt.InvalidKeyError("it is signed with a key that the provider does not show")
+        raise jwt.InvalidKeyError(
+            "it is signed with a key that the identity provider does not publish"
+        )
     return jwt.PyJWK(found[0], algorithm=algorithm).key
 
 
 def _untrusted(
     why: str,
-    hint: str = "Try again; if it stays so, compare the provider's settings and the clocks.",
+    hint: str = "Try again. If the error persists, check the identity provider's settings and the clocks on both sides.",
 ) -> Unauthenticated:
-    return Unauthenticated(f"what the identity provider said cannot be trusted: {why}", hint=hint)
+    return Unauthenticated(f"the token from the identity provider is invalid: {why}", hint=hint)

@@ -111,7 +111,7 @@ class OidcProvider:
         described = (await ask(url)).read(_Description)
         if described.issuer != issuer:
             raise ProviderFailed(
-                f"the identity provider calls itself {described.issuer[:200]!r}, and oidc_issuer is "
+                f"the identity provider reports its issuer as {described.issuer[:200]!r}, but oidc_issuer is "
                 f"{issuer!r}"
             )
         require_private(described.authorization_endpoint)

@@ -38,7 +38,7 @@ class Unappliable(CronCordError):
     """An agreed entry cannot be applied here; going on would make this node's state differ."""
 
     kind = "unappliable"
-    title = "Entry cannot be applied"
+    title = "Cannot apply Raft entry"
 
 
 class Applier:
@@ -84,8 +84,8 @@ class Applier:
             command = decode_command(body)
         except ValueError as error:
             raise Unappliable(
-                f"Entry {index} cannot be read: {error}",
-                hint="A newer version of CronCord wrote it. Upgrade this node and start it again.",
+                f"Cannot read Raft entry {index}: {error}",
+                hint="The entry was written by a newer version of CronCord. Upgrade this node and start it again.",
             ) from error
         if not self._requests.note(request_id):
             self.advance(index)
@@ -95,9 +95,9 @@ class Applier:
             outcome = apply(self.state, command)
         except Exception as error:
             raise Unappliable(
-                f"Entry {index} ({type(command).__name__}) failed: {error!r}",
-                hint="This is a fault in CronCord. Report it with the log; the node's data is "
-                "intact, and a version without the fault will go on from here.",
+                f"Cannot apply Raft entry {index} ({type(command).__name__}): {error!r}",
+                hint="This is a bug in CronCord. Report it and include the daemon log. The node's data is intact, "
+                "and a fixed version will continue from this entry.",
             ) from error
         self._check_level(index)
         self._requests.remember(request_id, encode_outcome(outcome))
@@ -112,8 +112,8 @@ class Applier:
     def _check_level(self, index: int) -> None:
         if self.state.level > LEVEL:
             raise Unappliable(
-                f"At entry {index} the cluster reaches level {self.state.level}; this release knows "
-                f"levels up to {LEVEL}",
+                f"Raft entry {index} raises the cluster feature level to {self.state.level}, but this release "
+                f"supports feature levels up to {LEVEL}",
                 hint="Install the release that the other nodes run, and start this node again.",
             )
 
@@ -126,8 +126,8 @@ class Applier:
         if kept is None:
             future.set_exception(
                 OutcomeUnknown(
-                    "The change was made, so long ago that its result is not kept any more",
-                    hint="Look at the present state before repeating it under another key.",
+                    "The change was applied, but so long ago that its result is no longer stored",
+                    hint="Check the current state before you retry with a different idempotency key.",
                 )
             )
         else:
@@ -140,7 +140,7 @@ class Applier:
             except Exception:  # noqa: BLE001 - the fallback is named below
                 # A listener only watches: its fault must not keep the state from moving on
                 # (scenario s6: pysyncobj applies the command twice).
-                _log.exception("a listener failed at entry %d", index)
+                _log.exception("a state listener failed at Raft entry %d", index)
 
     def advance(self, index: int) -> None:
         """Everything up to `index` is applied."""
@@ -180,10 +180,10 @@ class Applier:
             return  # the other release makes them in another way
         if mine != expected:
             raise Unappliable(
-                f"This node's state differs from the leader's at entry {index}",
-                hint="This is a fault in CronCord or in memory. Keep this node's data directory "
-                "for the report, move it away and start again: the node copies the leader's state. "
-                "If all followers stopped, the leader is the one that is wrong.",
+                f"This node's replicated state differs from the leader's at Raft entry {index}",
+                hint="This is a bug in CronCord or a memory fault. Move this node's data directory away, keep it "
+                "for a bug report, and start the node again to copy the leader's state. If all followers have "
+                "stopped, the leader's state is the incorrect one.",
             )
 
     async def reach(self, index: int) -> None:

@@ -193,7 +193,7 @@ class EngineThread:
                 engine.doTick(_WAIT_SECONDS)
         except CronCordError as error:
             if self._stopping:
-                _log.warning("stopped while the disk refuses: %s", error.message)
+                _log.warning("shutting down while disk writes are failing: %s", error.message)
             else:
                 self._report(error)
         except Exception as error:  # noqa: BLE001 - the fallback is named below
@@ -202,7 +202,7 @@ class EngineThread:
             self._report(
                 StoreError(
                     f"The consensus thread failed: {error!r}",
-                    hint="Report this with the log; the node can be started again.",
+                    hint="Report this as a bug and include the daemon log. You can start the node again.",
                 )
             )
         finally:
@@ -231,7 +231,7 @@ class EngineThread:
             engine.destroy()
         except Exception:  # noqa: BLE001 - the fallback is named below
             # The journal refused its last sync; what it lost was never acknowledged.
-            _log.exception("the journal could not be closed cleanly")
+            _log.exception("could not close the Raft journal cleanly")
         if self._bell is not None:
             self._transport.poller.unsubscribe(self._bell.fileno())
             self._bell.close()
@@ -448,7 +448,7 @@ class EngineThread:
         try:
             command = decode_command(unseal(entry)[1])
         except ValueError as error:
-            _log.warning("a proposal of another node was refused: %s", error)
+            _log.warning("rejected a Raft proposal from another node: %s", error)
             return False
         if isinstance(command, TriggerRun):
             self._loop.call_soon_threadsafe(self._complete, entry, command)

@@ -25,8 +25,8 @@ def install(
     directory = data_dir / "raft"
     if (directory / "journal").exists() or (directory / "snapshot").exists():
         raise Conflict(
-            f"a node has run on {data_dir}",
-            hint="Restore into an empty data directory: move this one away first.",
+            f"{data_dir} already contains the data of a node",
+            hint="A restore needs an empty data directory. Move this directory away first.",
         )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     meta = SnapshotMeta(index=index, term=term, previous_term=term, members={name: address})

@@ -89,20 +89,20 @@ class Invitations:
             request = _decode_request(signed.request)
         except (msgspec.MsgspecError, ValueError) as error:
             # ValueError: text that is not UTF-8.
-            raise Malformed(f"this is no request to join: {error}") from None
+            raise Malformed(f"invalid join request: {error}") from None
         known = key_of(signed.token_id) if signed.token_id else _secret_key(self._secret).hex()
         key = bytes.fromhex(known or "")
         mac = hmac.digest(key, envelope.signed, "sha256")
         if not known or not hmac.compare_digest(mac, envelope.mac):
             if signed.token_id:
                 raise Unauthenticated(
-                    "the join token is not known here",
-                    hint="It has expired, or belongs to another cluster. Make a new one on a "
-                    "member: croncord cluster join-token",
+                    "unknown join token",
+                    hint="The token has expired or belongs to another cluster. Create a new one on a member: "
+                    "croncord cluster join-token",
                 )
             raise Unauthenticated(
-                "the new machine has another cluster secret",
-                hint="Give it this cluster's secret file, or a token of `croncord cluster "
+                "the joining node has a different cluster secret",
+                hint="Start the node with this cluster's secret file, or with a token from `croncord cluster "
                 "join-token`.",
             )
         return OpenedRequest(
@@ -152,8 +152,8 @@ class JoinCall:
             return _decode_answer(whole)
         except (msgspec.MsgspecError, ValueError, InvalidTag, Malformed):
             raise Unauthenticated(
-                "the answer was not made by a node that knows the token",
-                hint="Check the address given with --join.",
+                "cannot verify that the join response came from a node that knows the token",
+                hint="Check the URL passed to --join.",
             ) from None
 
 
@@ -166,7 +166,7 @@ def _read_token(token: str) -> tuple[str, bytes]:
     if not token.startswith(TOKEN_PREFIX) or not dot or len(secret) != TOKEN_BYTES:
         raise ConfigError(
             "the join token is incomplete",
-            hint="Copy all of what `croncord cluster join-token` printed, from join_ on.",
+            hint="Copy the whole token that `croncord cluster join-token` printed, including the join_ prefix.",
         )
     return token_id, _token_key(token_id, secret)
 
@@ -189,6 +189,6 @@ def _answer_key(
     try:
         shared = private.exchange(X25519PublicKey.from_public_bytes(theirs))
     except ValueError as error:
-        raise Malformed("the public key is unusable") from error
+        raise Malformed("invalid public key") from error
     salt = hmac.digest(key, b"".join(transcript), "sha256")
     return HKDF(SHA256(), 32, salt, _SEALED).derive(shared)

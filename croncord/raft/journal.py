@@ -59,9 +59,8 @@ _record_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[list[Any]]])
 """A record of the tail: term, vote and commit as in LMDB, and writes."""
 
 _RECOVERY = (
-    "Only this node is affected. Stop it, move the directory away and start it again: "
-    "it rejoins as a new node and copies everything from the others. "
-    "If it is the only node, restore the directory from a backup."
+    "Only this node is affected. Stop it, move the directory away and start it again. It rejoins as a new node and "
+    "copies all data from the other nodes. If it is the only node, restore the directory from a backup."
 )
 
 
@@ -124,7 +123,7 @@ class LmdbJournal(EntryLog):
         if is_damage(error):
             return self._damaged(str(error))
         return StoreError(
-            f"The journal in {self._directory} cannot be opened: {error}",
+            f"Cannot open the Raft journal in {self._directory}: {error}",
             hint=next_step(error, self._directory),
         )
 
@@ -135,8 +134,8 @@ class LmdbJournal(EntryLog):
         except OSError as error:
             os.close(handle)
             raise StoreError(
-                f"The journal in {self._directory} is in use by another process",
-                hint="Two nodes cannot share a data directory; stop the other one.",
+                f"The Raft journal in {self._directory} is in use by another process",
+                hint="Two nodes cannot share a data directory. Stop the other node.",
             ) from error
         return handle
 
@@ -167,23 +166,23 @@ class LmdbJournal(EntryLog):
         known, _, level = stored.partition(_LEVEL_MARK)
         if known not in (_FORMAT, _FORMAT_WITHOUT_TAIL) or not (level or b"1").isdigit():
             raise StoreError(
-                f"The journal in {self._directory} has the format {stored!r}, "
-                f"this program knows {_FORMAT!r}",
-                hint="Start the version of CronCord that wrote it.",
+                f"The Raft journal in {self._directory} has format {stored!r}, but this version of CronCord supports "
+                f"{_FORMAT!r}",
+                hint="Run the version of CronCord that wrote the journal.",
             )
         self.level = int(level or b"1")
         if self.level > LEVEL:
             raise StoreError(
-                f"{self._directory} belongs to a cluster at level {self.level}; this release of "
-                f"CronCord knows levels up to {LEVEL}",
-                hint="Install the release that the other nodes run. Nothing was changed here.",
+                f"{self._directory} belongs to a cluster at feature level {self.level}, but this release of CronCord "
+                f"supports feature levels up to {LEVEL}",
+                hint="Install the release that the other nodes run. The data directory was not changed.",
             )
         return known
 
     def _open_tail(self, *, must_exist: bool) -> Tail:
         path = self._directory / "tail"
         if must_exist and not path.exists():
-            raise self._damaged("the file with its tail is missing")
+            raise self._damaged("the tail file is missing")
         try:
             tail = Tail(path)
         except OSError as error:
@@ -200,7 +199,7 @@ class LmdbJournal(EntryLog):
                 for item in writes:
                     self._replay_write(item)
         except (DamagedTail, msgspec.MsgspecError) as error:
-            raise self._damaged(f"in its tail {error}") from error
+            raise self._damaged(f"{error} in the tail file") from error
 
     def _replay_write(self, item: Sequence[Any]) -> None:
         if len(item) == 3:
@@ -218,11 +217,11 @@ class LmdbJournal(EntryLog):
         if stored is None:
             return
         if len(stored) < _META.size:
-            raise self._damaged("the term and vote are cut short")
+            raise self._damaged("the stored term and vote are truncated")
         term, commit, founded, identity, _crc = _META.unpack_from(stored)
         vote = stored[_META.size :]
         if _packed_meta(term, commit, founded, identity, vote) != stored:
-            raise self._damaged("the term and vote have a wrong checksum")
+            raise self._damaged("the stored term and vote have an invalid checksum")
         self.term, self.commit, self.founded, self.identity = term, commit, founded, identity
         self.vote = vote.decode() or None
 
@@ -231,15 +230,17 @@ class LmdbJournal(EntryLog):
         if self.entries and index != self.entries[-1][1] + 1:
             raise self._damaged(f"entry {self.entries[-1][1] + 1} is missing")
         if len(value) < _HEAD.size:
-            raise self._damaged(f"entry {index} is cut short")
+            raise self._damaged(f"entry {index} is truncated")
         term, crc = _HEAD.unpack_from(value)
         command = bytes(value[_HEAD.size :])
         if _entry_crc(index, term, command) != crc:
-            raise self._damaged(f"entry {index} has a wrong checksum")
+            raise self._damaged(f"entry {index} has an invalid checksum")
         self.entries.append((command, index, term))
 
     def _damaged(self, what: str) -> StoreError:
-        return StoreError(f"The journal in {self._directory} is damaged: {what}", hint=_RECOVERY)
+        return StoreError(
+            f"The Raft journal in {self._directory} is corrupted: {what}", hint=_RECOVERY
+        )
 
     def store_entry(self, entry: Entry) -> None:
         """Buffer an appended entry."""
@@ -277,7 +278,10 @@ class LmdbJournal(EntryLog):
             fits = self._tail.append(record)
         except OSError as error:
             # What a failed flush has left in the file is not known: its records are made void.
-            _log.warning("the tail of the journal refused a record, and is folded: %s", error)
+            _log.warning(
+                "cannot append to the Raft journal's tail file, writing to its database instead: %s",
+                error,
+            )
             fits = False
         if not fits:
             self._fold()
@@ -297,8 +301,9 @@ class LmdbJournal(EntryLog):
                 self._write_all(generation)
             except MapFull as error:
                 raise StoreError(
-                    f"The journal in {self._directory} has reached its largest size",
-                    hint="Snapshots should keep it small; look for an earlier snapshot error.",
+                    f"The Raft journal in {self._directory} has reached its maximum size",
+                    hint="Snapshots normally keep the journal small. Check the daemon log for an earlier snapshot "
+                    "error.",
                 ) from error
             except (LmdbError, OSError) as error:
                 refusal = self._unwritable(error)
@@ -325,7 +330,7 @@ class LmdbJournal(EntryLog):
 
     def _unwritable(self, error: Exception) -> StoreError:
         return StoreError(
-            f"The journal in {self._directory} cannot be written: {error}",
+            f"Cannot write the Raft journal in {self._directory}: {error}",
             hint=next_step(error, self._directory),
         )
 

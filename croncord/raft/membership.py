@@ -73,8 +73,8 @@ def _journal(data_dir: Path) -> Iterator[LmdbJournal]:
     path = data_dir / "raft" / "journal"
     if not path.exists():
         raise ConfigError(
-            f"{data_dir} holds no journal: no node has run there",
-            hint="Give the --data-dir that the node is started with.",
+            f"{data_dir} contains no Raft journal, so no node has used it as its data directory",
+            hint="Specify the same --data-dir that you start the node with.",
         )
     journal = LmdbJournal(path)
     try:
@@ -86,9 +86,9 @@ def _journal(data_dir: Path) -> Iterator[LmdbJournal]:
 def _check_voter(name: str, voters: Mapping[str, str]) -> None:
     if name not in voters:
         raise ConfigError(
-            f"{name} is no voter of the group on this disk",
-            hint=f"The voters are {', '.join(sorted(voters)) or 'unknown'}; "
-            "choose the one whose journal is the longest.",
+            f"{name} is not a voter of the cluster stored in this data directory",
+            hint=f"The voters are {', '.join(sorted(voters)) or 'unknown'}. Choose the voter with the longest Raft "
+            "journal.",
         )
 
 

@@ -11,13 +11,15 @@ def storage_figures(log: EntryLog, snapshots: SnapshotFiles) -> Iterator[Family]
     """Yield them; called on the loop's thread while the engine's thread writes."""
     yield log.sync_seconds.family(
         "croncord_journal_sync_duration_seconds",
-        "How long it took to make entries of the journal durable",
+        "Time in seconds to sync Raft journal entries to disk",
     )
-    yield gauge("croncord_journal_entries", "Entries in the journal", len(log.entries))
+    yield gauge(
+        "croncord_journal_entries", "Number of entries in the Raft journal", len(log.entries)
+    )
     written = snapshots.written_at()
     if written is not None:
         yield gauge(
             "croncord_snapshot_timestamp_seconds",
-            "When the newest snapshot of the state came to this disk",
+            "Unix time at which the latest snapshot of the replicated state was written on this node",
             written,
         )

@@ -49,12 +49,12 @@ class DiskPatience:
         if not self._is_endless and self._tries >= TRIES_AT_START:
             return False
         if self.refusal is None:
-            _log.error("%s. %s It is tried again.", refusal.message, refusal.hint)
+            _log.error("%s. %s Retrying.", refusal.message, refusal.hint)
         self.refusal = refusal
         return not self._is_over.wait(RETRY_SECONDS)
 
     def succeeded(self) -> None:
         """Note that the disk has taken it."""
         if self.refusal is not None:
-            _log.warning("the journal is written again")
+            _log.warning("writes to the Raft journal are succeeding again")
         self.refusal, self._tries = None, 0

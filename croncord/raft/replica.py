@@ -89,14 +89,14 @@ class RaftReplica:
     ) -> None:
         if not members:
             raise ConfigError(
-                "A Raft node needs at least one member to found or to join a group with",
-                hint="List every founding node with its address, or one node to join.",
+                "A Raft node needs at least one member to create or join a cluster",
+                hint="List every initial member with its address, or one node to join.",
             )
         exposed = [a for a in (listen, *members.values()) if not is_loopback(a)]
         if secret is None and exposed:
             raise ConfigError(
-                f"Raft on {exposed[0]} can be reached from other machines without a cluster secret",
-                hint="Give every node the same secret.",
+                f"The Raft address {exposed[0]} is reachable from other hosts, but no cluster secret is set",
+                hint="Configure the same cluster secret on every node.",
             )
         self._name = name
         self._applier = Applier()
@@ -206,7 +206,7 @@ class RaftReplica:
             if proposal.withdraw():
                 raise OutcomeUnknown(
                     f"The change was not confirmed within {timeout_seconds:g} s",
-                    hint="It may still take effect. Repeating it with the same key is safe.",
+                    hint="The change may still take effect. It is safe to retry with the same idempotency key.",
                 ) from None
             raise self._no_leader() from None
         finally:
@@ -222,7 +222,9 @@ class RaftReplica:
         def tell(_: object) -> None:
             self._looking.discard(looking)
             if not looking.cancelled() and looking.exception() is None and not future.done():
-                future.set_exception(LeaderChanged("Another node leads since this was asked for"))
+                future.set_exception(
+                    LeaderChanged("The leader changed while the request was in progress")
+                )
 
         looking.add_done_callback(tell)
 
@@ -288,8 +290,8 @@ class RaftReplica:
                     await asyncio.sleep(4 * _RETRY_SECONDS)
         except TimeoutError:
             raise NotReady(
-                f"{name} could not be removed in time",
-                hint="See that a majority of the other nodes runs and has caught up.",
+                f"Timed out removing {name} from the cluster",
+                hint="Check that a majority of the other nodes are running and have caught up.",
             ) from None
 
     def hint_address(self, name: str, address: str) -> None:
@@ -315,8 +317,8 @@ class RaftReplica:
                             return
         except TimeoutError:
             raise NotReady(
-                "No other node could take the leadership over in time",
-                hint="See that the other nodes run and have caught up, then try again.",
+                "Timed out transferring leadership to another node",
+                hint="Check that the other nodes are running and have caught up, then try again.",
             ) from None
 
     def _sequel_of(self, command: AnyCommand) -> Sequel | None:
@@ -395,7 +397,7 @@ class RaftReplica:
             self._engine.take_snapshot(index, encode)
         except CronCordError as error:
             # The journal stays as it is; the next snapshot tries again.
-            _log.warning("no snapshot was taken: %s", error)
+            _log.warning("could not take a Raft snapshot: %s", error)
         finally:
             self._snapshot_task = None
 
@@ -413,7 +415,9 @@ class RaftReplica:
         if self._failure is not None:
             return
         self._failure = error
-        _log.critical("this node stops taking part: %s %s", error.message, error.hint)
+        _log.critical(
+            "this node has stopped participating in the cluster: %s %s", error.message, error.hint
+        )
         self._engine.halt()
         self._applier.give_up()
         if self._on_failure is not None:
@@ -422,20 +426,22 @@ class RaftReplica:
     def _check_running(self) -> None:
         if self._failure is not None:
             raise NotReady(
-                f"This node has stopped taking part: {self._failure.message}",
+                f"This node has stopped participating in the cluster: {self._failure.message}",
                 hint=self._failure.hint,
             )
         if not self._engine.is_running:
-            raise NotReady("This node is stopping or was not started", hint="Try another node.")
+            raise NotReady(
+                "This node is shutting down or has not started", hint="Try another node."
+            )
 
     def _no_leader(self) -> NoLeader:
         status = self.status()
         missing = sorted(set(status.members) - set(status.reachable))
         return NoLeader(
-            "No majority of the nodes can be reached, so nothing can be agreed",
-            hint=f"Not reachable from here: {', '.join(missing)}."
+            "The cluster has no quorum (a majority of voters), so changes cannot be committed",
+            hint=f"Unreachable from this node: {', '.join(missing)}."
             if missing
-            else "The nodes are choosing a leader; try again in a second.",
+            else "A leader election is in progress. Try again in a second.",
         )
 
 

@@ -133,13 +133,13 @@ def check_snapshot(path: Path) -> tuple[SnapshotMeta, bytes]:
     with path.open("rb") as file, _explained(path):
         left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
         if left < 0:
-            raise ValueError("it is cut short")
+            raise ValueError("the file is truncated")
         while left:
             part = file.read(min(left, _SLICE))
             left -= len(part)
             digest.update(part)
         if file.read() != digest.digest():
-            raise ValueError("its checksum is wrong")
+            raise ValueError("invalid checksum")
         file.seek(0)
         return _read_meta(file), digest.digest()
 
@@ -147,7 +147,7 @@ def check_snapshot(path: Path) -> tuple[SnapshotMeta, bytes]:
 def _read_meta(file: BinaryIO) -> SnapshotMeta:
     head = file.read(len(MAGIC) + _LENGTH.size)
     if head[: len(MAGIC)] != MAGIC:
-        raise ValueError("it is no snapshot, or one of another version")
+        raise ValueError("the file is not a snapshot, or is from another version")
     (length,) = _LENGTH.unpack_from(head, len(MAGIC))
     return _meta_decoder.decode(file.read(length))
 
@@ -179,10 +179,10 @@ def _explained(path: Path) -> Iterator[None]:
         yield
     except (ValueError, struct.error, zlib.error) as error:
         raise StoreError(
-            f"The snapshot {path} is damaged: {error}",
-            hint="Only this node is affected. Stop it, move its raft directory away and start it "
-            "again: it rejoins as a new node and copies everything from the others. If it is the "
-            "only node, restore the directory from a backup.",
+            f"The Raft snapshot {path} is corrupted: {error}",
+            hint="Only this node is affected. Stop it, move its raft directory away and start it again. It rejoins "
+            "as a new node and copies all data from the other nodes. If it is the only node, restore the "
+            "directory from a backup.",
         ) from error
 
 
@@ -256,7 +256,7 @@ class SnapshotFiles:
             except Exception:  # noqa: BLE001 - the fallback is named below
                 # The old snapshot and all entries behind it are still there; the next one is due
                 # soon, so the failure is only reported.
-                _log.exception("the snapshot at entry %d could not be written", meta.index)
+                _log.exception("could not write the Raft snapshot at entry %d", meta.index)
             else:
                 self._written = meta.index
 
@@ -304,11 +304,11 @@ class SnapshotFiles:
                 file.flush()
                 os.fsync(file.fileno())
             if check_snapshot(self._incoming)[1] != digest:
-                raise ValueError("it is not the snapshot that was announced")  # noqa: TRY301
+                raise ValueError("its checksum differs from the one that the leader announced")  # noqa: TRY301
             self._verified = read_snapshot(self._incoming, self._decode)
         except (OSError, ValueError, StoreError) as error:
             # The leader sends it again when we ask for its start.
-            _log.error("a received snapshot was refused: %s", error)
+            _log.error("rejected a Raft snapshot from the leader: %s", error)
 
     def poll_received(self) -> tuple[SnapshotMeta, Any] | None:
         """Return a received snapshot once it is checked."""

@@ -100,13 +100,13 @@ class SoloReplica:
             self._snapshot_index = meta.index
         elif self._log.first_index > 1:
             raise StoreError(
-                "The snapshot is missing, and the journal no longer reaches back to the start",
+                "The Raft snapshot is missing, and the journal no longer contains the earliest entries",
                 hint="Restore this node's data directory from a backup.",
             )
 
     def _not_alone(self, members: set[str]) -> StoreError:
         return StoreError(
-            f"This directory belongs to a cluster of {', '.join(sorted(members))}",
+            f"This data directory belongs to a cluster with the members {', '.join(sorted(members))}",
             hint="Start this node with its Raft address and the cluster's members.",
         )
 
@@ -138,7 +138,7 @@ class SoloReplica:
                 f"This node has stopped: {self._failure.message}", hint=self._failure.hint
             )
         if not self._running:
-            raise NotReady("This node is stopping or was not started", hint="Start it.")
+            raise NotReady("This node is shutting down or has not started", hint="Start the node.")
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         future = self._applier.expect(request_id)
@@ -153,8 +153,8 @@ class SoloReplica:
                 return await future
         except TimeoutError:
             raise OutcomeUnknown(
-                f"The disk did not confirm the change within {timeout_seconds:g} s",
-                hint="It may still take effect. Repeating it with the same key is safe.",
+                f"The change was not written to disk within {timeout_seconds:g} s",
+                hint="The change may still take effect. It is safe to retry with the same idempotency key.",
             ) from None
         finally:
             self._applier.forget(request_id)
@@ -174,7 +174,7 @@ class SoloReplica:
                 self._snapshot_when_due()
         except CronCordError as error:
             self._failure = error
-            _log.critical("this node stops: %s %s", error.message, error.hint)
+            _log.critical("stopping this node: %s %s", error.message, error.hint)
         finally:
             self._writer = None
 

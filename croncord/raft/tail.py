@@ -61,7 +61,7 @@ class Tail:
         for later in range(self._end, TAIL_BYTES, _SECTOR):
             _generation, sequence, *_ = _HEAD.unpack_from(data, later)
             if sequence > self._sequence and self._record(data, later, sequence) is not None:
-                raise DamagedTail(f"record {self._sequence} is damaged")
+                raise DamagedTail(f"record {self._sequence} is invalid")
 
     def _record(self, data: bytes, start: int, sequence: int) -> bytes | None:
         """Return the record at a position, unless it is another one or incomplete."""
@@ -86,7 +86,7 @@ class Tail:
         head = _HEAD.pack(self._generation, self._sequence, len(payload), crc)
         record = head + payload
         if os.pwrite(self._file, record, self._end) != len(record):
-            raise OSError(errno.EIO, "a record was written in part")
+            raise OSError(errno.EIO, "a record was only partially written")
         os.fdatasync(self._file)
         self._advance(len(payload))
         return True

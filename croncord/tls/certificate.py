@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from croncord.errors import ConfigError
 from croncord.tls.authority import hosts_of, nodes_of, spelling
 
-_RENEW = "Make a new one where the authority's key is: croncord cluster init-tls --renew --name "
+_RENEW = "Renew it on the host that has the CA key: croncord cluster init-tls --renew --name "
 
 
 class TlsFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,7 +35,7 @@ def check_files(files: TlsFiles, identity: Identity, at: datetime) -> x509.Certi
     certificate = check_pair(files.cert, files.key, identity, at)
     authorities = _certificates("tls_ca", files.ca)
     if not any(_is_current(each, at) for each in authorities):
-        hint = "Make a new authority with croncord cluster init-tls in another --dir."
+        hint = "Create a new CA by running `croncord cluster init-tls` with a different --dir."
         _check_time("tls_ca", files.ca, authorities[0], at, hint)
     return certificate
 
@@ -54,7 +54,8 @@ def _certificates(setting: str, path: Path) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(_content(setting, path))
     except ValueError:
         raise ConfigError(
-            f"{setting}: {path} holds no certificate", hint="It begins with BEGIN CERTIFICATE."
+            f"{setting}: {path} does not contain a certificate",
+            hint="Use a PEM file that starts with BEGIN CERTIFICATE.",
         ) from None
 
 
@@ -64,7 +65,8 @@ def _content(setting: str, path: Path) -> bytes:
     except OSError as error:
         raise ConfigError(
             f"{setting}: {path}: {error.strerror}",
-            hint="Make it where the cluster's CA is (croncord cluster init-tls), and copy it here.",
+            hint="Create the file with `croncord cluster init-tls` on the host that has the cluster's CA, then copy "
+            "it to this node.",
         ) from None
 
 
@@ -73,7 +75,7 @@ def _check_key(cert: Path, path: Path, certificate: x509.Certificate) -> None:
     mode = path.stat().st_mode
     if mode & 0o077:
         raise ConfigError(
-            f"tls_key: {path} can be read by others (mode {mode & 0o777:o})",
+            f"tls_key: {path} is accessible to other users (mode {mode & 0o777:o})",
             hint=f"chmod 600 {path}",
         )
     try:
@@ -81,16 +83,17 @@ def _check_key(cert: Path, path: Path, certificate: x509.Certificate) -> None:
     except TypeError:
         raise ConfigError(
             f"tls_key: {path} is protected by a passphrase",
-            hint="A node starts unattended: give it the key without one, mode 0600.",
+            hint="Nodes start unattended. Use a key without a passphrase, with file mode 0600.",
         ) from None
     except ValueError:
         raise ConfigError(
-            f"tls_key: {path} holds no private key", hint="It begins with BEGIN PRIVATE KEY."
+            f"tls_key: {path} does not contain a private key",
+            hint="Use a PEM file that starts with BEGIN PRIVATE KEY.",
         ) from None
     if key.public_key() != certificate.public_key():
         raise ConfigError(
-            f"tls_key: {path} does not belong to the certificate in {cert}",
-            hint="Copy both again, from the same run of croncord cluster init-tls.",
+            f"tls_key: {path} does not match the certificate in {cert}",
+            hint="Copy both files again from the same run of `croncord cluster init-tls`.",
         )
 
 
@@ -107,8 +110,8 @@ def _check_time(
     if certificate.not_valid_before_utc > at:
         begins = certificate.not_valid_before_utc
         raise ConfigError(
-            f"{setting}: {path} is valid from {_day(begins)} on, and this machine has {_day(at)}",
-            hint="Set the machine's clock.",
+            f"{setting}: {path} is not valid until {_day(begins)}, and the time on this host is {_day(at)}",
+            hint="Check the system clock.",
         )
 
 
@@ -116,16 +119,15 @@ def _check_identity(cert: Path, certificate: x509.Certificate, identity: Identit
     names = nodes_of(certificate)
     if identity.name not in names:
         raise ConfigError(
-            f"tls_cert: {cert} is for {_listed(names)}, and this node is {identity.name!r}",
-            hint="Give each node its own certificate; see --name.",
+            f"tls_cert: {cert} was issued for {_listed(names)}, but this node is named {identity.name!r}",
+            hint="Each node needs its own certificate. Check --name.",
         )
     hosts = hosts_of(certificate)
     if identity.host and not _covers(hosts, identity.host):
         raise ConfigError(
-            f"tls_cert: {cert} is for {_listed(hosts)}, "
-            f"and others reach this node at {identity.host}",
-            hint=f"Add --host {identity.host} when the certificate is made "
-            "(croncord cluster init-tls --renew), or set --advertise-http to one of its names.",
+            f"tls_cert: {cert} is valid for {_listed(hosts)}, but this node is advertised as {identity.host}",
+            hint=f"Renew the certificate with `croncord cluster init-tls --renew` and add --host {identity.host}, or "
+            "set --advertise-http to a host name in the certificate.",
         )
 
 
@@ -140,7 +142,7 @@ def _covers(hosts: tuple[str, ...], host: str) -> bool:
 
 
 def _listed(names: frozenset[str] | tuple[str, ...]) -> str:
-    return ", ".join(sorted(names)) or "nobody"
+    return ", ".join(sorted(names)) or "no name"
 
 
 def _day(moment: datetime) -> str:

@@ -90,12 +90,13 @@ def _rehearse(contexts: Contexts, files: TlsFiles) -> None:
 def _refusal(error: ssl.SSLCertVerificationError, files: TlsFiles) -> ConfigError:
     if error.verify_code in UNTRUSTED_CODES:
         return ConfigError(
-            f"tls_ca: no authority in {files.ca} signed the certificate in {files.cert}",
-            hint="Give every node the ca.pem that lay beside its certificate.",
+            f"tls_ca: the certificate in {files.cert} is not signed by any CA in {files.ca}",
+            hint="On every node, use the ca.pem that was created together with the node's certificate.",
         )
     if error.verify_code == _WRONG_PURPOSE:
         return ConfigError(
-            f"tls_cert: {files.cert} may not be used for both server and client",
-            hint="Nodes call each other: it needs the extended key usages serverAuth, clientAuth.",
+            f"tls_cert: {files.cert} is not valid for both server and client authentication",
+            hint="Nodes connect to each other, so the certificate needs the extended key usages serverAuth and "
+            "clientAuth.",
         )
     return ConfigError(f"tls_cert: {files.cert}: {error.verify_message}")

@@ -60,7 +60,8 @@ class Directory:
             self._authority = self._open_authority()
         except OSError as error:
             raise ConfigError(
-                f"dir: {error.filename}: {error.strerror}", hint="Choose another with --dir."
+                f"dir: {error.filename}: {error.strerror}",
+                hint="Choose another directory with --dir.",
             ) from None
 
     def _open_authority(self) -> Authority:
@@ -73,9 +74,9 @@ class Directory:
         for path in (self.ca, self.ca_key):
             if not path.exists():
                 raise ConfigError(
-                    f"dir: {path} is missing, and its other half is there",
-                    hint="Bring it back: certificates can only be made where both are. A new "
-                    "authority, in another --dir, means new certificates for all nodes.",
+                    f"dir: the CA is incomplete: {path} is missing",
+                    hint="Restore the missing file. Issuing certificates requires both ca.pem and ca.key. If you "
+                    "create a new CA in another --dir, all nodes need new certificates.",
                 )
         try:
             authority = read_authority(self.ca.read_bytes(), self.ca_key.read_bytes())
@@ -83,9 +84,9 @@ class Directory:
             raise ConfigError(f"dir: {self.ca} and {self.ca_key}: {error}") from None
         if authority.certificate.not_valid_after_utc <= self._at:
             raise ConfigError(
-                f"dir: the authority in {self.ca} has expired",
-                hint="Make a new one in another --dir. Nodes trust both while --tls-ca names a "
-                "file that holds both.",
+                f"dir: the CA certificate {self.ca} has expired",
+                hint="Create a new CA in another --dir. To make nodes trust both CAs, put both certificates in the "
+                "--tls-ca file.",
             )
         return authority
 
@@ -114,9 +115,8 @@ class Directory:
         if present is not None and not renew:
             if set(hosts_of(present)) != set(hosts):
                 raise ConfigError(
-                    f"{certificate} is for {', '.join(hosts_of(present))}, "
-                    f"and {', '.join(hosts)} are wanted",
-                    hint="Make a new one with --renew.",
+                    f"{certificate} is valid for {', '.join(hosts_of(present))}, but you requested {', '.join(hosts)}",
+                    hint="Use --renew to issue a new certificate.",
                 )
             if present.not_valid_after_utc > self._at + timedelta(days=days_left):
                 outcome = "kept"
@@ -140,12 +140,12 @@ class Directory:
             found = x509.load_pem_x509_certificate(certificate.read_bytes())
         except ValueError as error:
             raise ConfigError(
-                f"{certificate}: {error}", hint="Move it away, then run this again."
+                f"{certificate}: {error}", hint="Move the file away, then run this command again."
             ) from None
         if not is_signed_by(found, self._authority.certificate) or name not in nodes_of(found):
             raise ConfigError(
-                f"{certificate} is not this authority's certificate of {name}",
-                hint="Move it away, then run this again.",
+                f"{certificate} was not issued by this CA for node {name}",
+                hint="Move the file away, then run this command again.",
             )
         return found
 
@@ -156,7 +156,7 @@ class Directory:
             pem, key_pem = issue(self._authority, name, hosts, self._at, days=days)
         except ValueError as error:
             raise ConfigError(
-                f"host: {error}", hint="Give names or addresses without a port."
+                f"host: {error}", hint="Specify host names or IP addresses without a port."
             ) from None
         try:
             certificate.parent.mkdir(mode=0o700, exist_ok=True)
@@ -171,9 +171,9 @@ def _check_name(name: str) -> None:
     try:
         msgspec.convert(name, Name)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"name: {name!r} cannot be the name of a node: {error}") from None
+        raise ConfigError(f"name: {name!r} is not a valid node name: {error}") from None
     if name.startswith(".") or name in {"ca.pem", "ca.key"}:
-        raise ConfigError(f"name: {name!r} cannot be the name of a folder of certificates")
+        raise ConfigError(f"name: {name!r} cannot be used as the name of a certificate directory")
 
 
 def _write(path: Path, content: bytes) -> None:

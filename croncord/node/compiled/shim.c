@@ -89,7 +89,7 @@ static void hand_over(void) {
     char *environment[] = {NULL};
     execve(common.python, argv, environment);
     if (run.main == 0) {
-        tell("failed", run.request->id, "the program that looks after it is gone", "null");
+        tell("failed", run.request->id, "cannot start the run's supervisor process", "null");
         _exit(1);
     }
     sleep(1); /* Python was removed: go on watching; a daemon that gets no answer ends the script itself */
@@ -424,7 +424,7 @@ void become_shim(struct request *it) {
     if (!enter_directory(it) || !take(meta) || !open_files()) {
         char detail[256];
         if (errno == EEXIST) _exit(1); /* somebody else decided about it */
-        snprintf(detail, sizeof detail, "its directory cannot be used: %s", strerror(errno));
+        snprintf(detail, sizeof detail, "cannot use the run directory: %s", strerror(errno));
         tell("failed", it->id, detail, "null");
         _exit(1);
     }

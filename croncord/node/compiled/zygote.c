@@ -119,11 +119,11 @@ static void serve(char *text, size_t length) {
     static struct request it;
     if (child_count == child_room) {
         struct child *more = realloc(children, (child_room + 256) * sizeof *children);
-        if (!more) return tell("declined", text, "no memory", "null");
+        if (!more) return tell("declined", text, "out of memory", "null");
         children = more;
         child_room += 256;
     }
-    if (!parse(text, length, &it)) return tell("declined", text, "its request cannot be read", "null");
+    if (!parse(text, length, &it)) return tell("declined", text, "invalid request", "null");
     pid_t pid = fork_into(it.cgroup);
     if (pid == 0) become_shim(&it);
     if (pid < 0) return tell("declined", it.id, strerror(errno), "null");

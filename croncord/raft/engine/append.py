@@ -45,8 +45,9 @@ class Append(PySyncObjBase):
             return False
         if message["term"] == self.term and self.role == LEADER:
             raise Halted(
-                f"{node.id} and this node both lead term {self.term}",
-                hint="Stop this node and report the fault; its disk may have gone back in time.",
+                f"{node.id} and this node are both leader in Raft term {self.term}",
+                hint="Stop this node and report this as a bug. Its disk may have been rolled back to an earlier "
+                "state.",
             )
         if message["term"] > self.term:
             self.set_term(message["term"])
@@ -170,9 +171,9 @@ class Append(PySyncObjBase):
 
     def _contradiction(self, index: int) -> Halted:
         return Halted(
-            f"The leader contradicts entry {index}, which was agreed before",
-            hint="A disk has lost synced data. Find the node that was restored or reset, and keep "
-            "the majority's data.",
+            f"The leader's Raft log conflicts with committed entry {index}",
+            hint="A disk has lost synced data. Find the node that was restored or reset, and keep the data that the "
+            "majority of nodes has.",
         )
 
     def configure(self, command: bytes, *, reverse: bool = False) -> None:

@@ -22,11 +22,13 @@ class HandOver(PySyncObjBase):
         for command, index, term in self.log[applied + 1 - first : end + 1 - first]:
             applied += 1
             if index != applied:
-                raise Halted(f"Entry {applied} is missing from the log")
+                raise Halted(f"Entry {applied} is missing from the Raft log")
             if command[:1] == REGULAR:
                 try:
                     self.machine.committed(index, term, command[1:])
                 except Exception as error:
-                    raise Halted(f"Entry {index} could not be handed over: {error!r}") from error
+                    raise Halted(
+                        f"Cannot pass Raft entry {index} to the state machine: {error!r}"
+                    ) from error
         self.applied_index = applied
         return False

@@ -57,10 +57,10 @@ class Machine(Protocol):
 PINNED: Final = "0.3.17"
 if VERSION != PINNED:
     raise ImportError(
-        f"pysyncobj {VERSION} is installed, but croncord.raft overrides private methods of {PINNED}"
-        " and would be unsafe with another. To move the pin: read the changes of syncobj.py against"
-        " every override in croncord/raft/engine, run tests/simulation with `-m slow`, and change"
-        " PINNED and pyproject.toml together."
+        f"pysyncobj {VERSION} is installed, but croncord.raft overrides private methods of version {PINNED} and is "
+        "unsafe with any other. To change the pinned version, review the changes to syncobj.py against every "
+        "override in croncord/raft/engine, run tests/simulation with `-m slow`, and update PINNED and "
+        "pyproject.toml together."
     )
 
 # pysyncobj puts a function for Windows in its place on every system.

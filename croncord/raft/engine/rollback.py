@@ -80,8 +80,9 @@ class Rollback(Bootstrap):
         acknowledged = message.get("acknowledged", 0)  # an older release tells none
         if accepted and acknowledged > self.log.last_index and self.is_founded():
             _log.error(
-                "this node acknowledged entry %d and holds %d: its disk went back in time, as when a "
-                "machine is restored from a snapshot. It is filled anew and does not vote until then",
+                "this node acknowledged Raft entry %d, but its journal ends at entry %d: its data was rolled back, "
+                "for example by restoring a VM snapshot. The node is resyncing from the cluster and does not vote "
+                "until it has caught up",
                 acknowledged,
                 self.log.last_index,
             )

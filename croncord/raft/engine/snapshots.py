@@ -59,9 +59,9 @@ class Snapshots(Replicate, Membership):
             self.adopt_members(meta.members)
         elif log.first_index > 1:
             raise StoreError(
-                "The snapshot is missing, and the journal no longer reaches back to the start",
-                hint="Move this node's raft directory away and start it again: it rejoins as a new "
-                "node and copies everything from the others.",
+                "The Raft snapshot is missing, and the journal no longer contains the earliest entries",
+                hint="Move this node's raft directory away and start the node again. It rejoins as a new node and "
+                "copies all data from the other nodes.",
             )
         elif founders is not None:
             self.adopt_members(founders)
@@ -78,9 +78,9 @@ class Snapshots(Replicate, Membership):
             return
         if log.first_index > meta.index or (mine is not None and log.commit >= meta.index):
             raise StoreError(
-                f"Snapshot and journal disagree about entry {meta.index}",
-                hint="One of the two was restored from a backup. Move this node's raft directory "
-                "away and start it again: it copies everything from the others.",
+                f"The Raft snapshot and journal disagree about entry {meta.index}",
+                hint="One of them was restored from a backup. Move this node's raft directory away and start the "
+                "node again. It copies all data from the other nodes.",
             )
         # The log ends before the snapshot, or in entries that were never agreed: a crash between
         # installing it and resetting the log.

@@ -106,7 +106,7 @@ class Connection:
         if events & EVENTS.READ:
             self._read()
         elif events & EVENTS.ERROR:
-            self.close("it went away")
+            self.close("it disconnected")
         if not self.closed:
             self.flush()
 
@@ -166,7 +166,7 @@ class Connection:
         self._send_cipher, self._receive_cipher = self._handshake.ciphers()
         node = self._on_open(self, theirs)
         if node is None:
-            self.close("it is not wanted")
+            self.close("it connected, but this node declined the connection")
         elif not self.closed:
             self.node = node
 
@@ -176,8 +176,8 @@ class Connection:
         (length,) = _HEADER.unpack_from(self._received)
         if length > limit:
             if bytes(self._received[:2]) in _TLS_RECORDS and self.node is None:
-                raise ValueError("it speaks TLS, and this node has no certificate")
-            raise ValueError(f"it announced a frame of {length} bytes")
+                raise ValueError("it uses TLS, but this node has no certificate")
+            raise ValueError(f"it sent an oversized frame of {length} bytes")
         end = _HEADER.size + length
         if len(self._received) < end:
             return None
@@ -195,7 +195,7 @@ class Connection:
                 self._on_message(node, message)
             except ValueError as error:
                 # A fault of ours, not of the peer's bytes: it must not pass for a bad frame.
-                raise RuntimeError(f"a {message['type']} message could not be handled") from error
+                raise RuntimeError(f"could not handle a {message['type']} message") from error
         return True
 
     def send(self, message: Message) -> None:
@@ -206,7 +206,7 @@ class Connection:
         header = _HEADER.pack(len(body) + self._send_cipher.overhead)
         self._queue(header + self._send_cipher.seal(body, header))
         if self.unsent_bytes > UNSENT_BYTES_MAX:
-            self.close("it does not read")
+            self.close("it is not reading the data sent to it")
 
     def _queue(self, data: bytes) -> None:
         self._unsent.append(data)
@@ -253,4 +253,4 @@ class Connection:
 
 def _why_gone(error: OSError) -> str:
     """Say what ended a connection; TLS has words of its own."""
-    return f"it went away: {os_error_text(error)}" if error.errno else str(error)
+    return f"it disconnected: {os_error_text(error)}" if error.errno else str(error)

@@ -92,7 +92,7 @@ class Cipher:
         try:
             return self._aead.decrypt(self._nonce(), frame, header)
         except InvalidTag:
-            raise HandshakeError("a frame is not authentic") from None
+            raise HandshakeError("a frame failed authentication") from None
 
 
 class Handshake:
@@ -133,9 +133,11 @@ class Handshake:
         try:
             theirs = _decoder.decode(data)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise HandshakeError(f"the greeting is unreadable: {error}") from None
+            raise HandshakeError(f"invalid handshake message: {error}") from None
         if theirs.protocol.partition(_LEVEL_MARK)[0] != PROTOCOL:
-            raise HandshakeError(f"it speaks {theirs.protocol}, this node {PROTOCOL}")
+            raise HandshakeError(
+                f"it uses protocol {theirs.protocol}, but this node uses {PROTOCOL}"
+            )
         if theirs.sealed != (self._secret is not None):
             raise HandshakeError("only one of the two nodes has a cluster secret")
         if self._secret is not None:
@@ -150,7 +152,7 @@ class Handshake:
         try:
             self._shared = self._private.exchange(X25519PublicKey.from_public_bytes(theirs.public))
         except ValueError as error:
-            raise HandshakeError("its public key is unusable") from error
+            raise HandshakeError("its public key is invalid") from error
         self._transcript = transcript.digest()
 
     def _derive(self, secret: bytes) -> dict[str, bytes]:
@@ -180,7 +182,7 @@ class Handshake:
             if hmac.compare_digest(self._proof_of(side, keys), proof):
                 self._keys = keys
                 return
-        raise HandshakeError("it has another cluster secret")
+        raise HandshakeError("it has a different cluster secret")
 
     def ciphers(self) -> tuple[Cipher, Cipher]:
         """Return the ciphers for sending and for receiving."""

@@ -73,22 +73,22 @@ def decode(data: bytes) -> Message:
     kind = message.get("type")
     fields = FIELDS.get(kind) if isinstance(kind, str) else None
     if fields is None:
-        raise ValueError("a message of unknown type")
+        raise ValueError("unknown message type")
     _check(message, fields)
     for name, field in _MAY_HAVE.items():
         if name in message:
             _check(message, {name: field})
     if "held" in message and not all(type(index) is int for index in message["held"].values()):
-        raise ValueError(f"a {kind} message with a wrong held")
+        raise ValueError(f"invalid field held in a {kind} message")
     if message["type"] == "append_entries" and "prevLogIdx" in message:
         _check(message, _APPEND_BODY)
         if not all(
             _is_entry(entry) and entry[1] == index
             for index, entry in enumerate(message["entries"], message["prevLogIdx"] + 1)
         ):
-            raise ValueError("entries of the wrong shape or out of order")
+            raise ValueError("Raft entries are malformed or out of order")
     if message["type"] == "propose" and not all(type(e) is bytes for e in message["entries"]):
-        raise ValueError("a proposal of the wrong shape")
+        raise ValueError("malformed Raft proposal")
     return message
 
 
@@ -98,7 +98,7 @@ def _check(message: Message, fields: Mapping[str, type | tuple[type, ...]]) -> N
         found = type(value)
         is_right = found is kind or (isinstance(kind, tuple) and found in kind)
         if not is_right or (found is int and value < 0):
-            raise ValueError(f"a {message['type']} message with a wrong {name}")
+            raise ValueError(f"invalid field {name} in a {message['type']} message")
 
 
 def _is_entry(entry: Any) -> bool:

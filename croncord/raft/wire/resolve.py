@@ -17,7 +17,7 @@ def split_address(address: str) -> tuple[str, int]:
     """Split "host:port" or "[v6]:port". Raises ConfigError."""
     host, separator, port = address.rpartition(":")
     if not separator or not host or not port.isascii() or not port.isdigit() or int(port) > 65535:
-        raise ConfigError(f"{address!r} is no address", hint="Write it as host:port.")
+        raise ConfigError(f"{address!r} is not a valid address", hint="Use the format HOST:PORT.")
     return host.strip("[]"), int(port)
 
 

@@ -193,11 +193,11 @@ class TlsStream:
 def _reason(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in UNTRUSTED_CODES:
-            return "its certificate is not signed by this cluster's authority"
-        return f"its certificate is not good: {error.verify_message}"
+            return "its certificate is not signed by this cluster's CA"
+        return f"its certificate is invalid: {error.verify_message}"
     said = (error.reason or str(error)).lower().replace("_", " ")
     if "alert" in said and ("unknown ca" in said or "certificate" in said):
-        return f"it does not accept this node's certificate ({said})"
+        return f"it rejected this node's certificate ({said})"
     if said in {"wrong version number", "record layer failure", "packet length too long"}:
-        return "it speaks no TLS"
-    return f"no TLS connection came about ({said})"
+        return "it does not use TLS"
+    return f"TLS handshake failed ({said})"

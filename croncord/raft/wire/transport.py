@@ -109,7 +109,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if connection is not None:
             connection.flush()
             # A node that joins hears so of the others too, until it has read the log as far as them.
-            connection.close("it is no member as far as this node knows")
+            connection.close("it is not in this node's list of members")
 
     def send(self, node: Node, message: Message) -> bool:
         """Queue a message; it leaves with the next `flush`."""
@@ -178,8 +178,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         """Open what is missing, close what is stuck, keep quiet connections alive."""
         if self._unknown_level:
             raise Halted(
-                f"The cluster is at level {self._unknown_level}; this release of CronCord knows "
-                f"levels up to {LEVEL}",
+                f"The cluster is at feature level {self._unknown_level}, but this release of CronCord supports "
+                f"feature levels up to {LEVEL}",
                 hint="Install the release that the other nodes run, and start this node again.",
             )
         now = time.monotonic()
@@ -187,7 +187,11 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._accept_after = 0.0
             self.poller.subscribe(self._listener.fileno(), self._on_accept, EVENTS.READ)
         for connection in [c for c in self._handshaking if now > c.deadline]:
-            silent = "it does not answer" if connection.is_client else "it did not prove itself"
+            silent = (
+                "it is not responding"
+                if connection.is_client
+                else "it did not authenticate in time"
+            )
             connection.close(silent)
         paused = now - self._ticked_at
         self._ticked_at = now
@@ -195,7 +199,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             if paused > PING_SECONDS:
                 connection.read_at += paused  # what came meanwhile is not read yet
             if now - connection.read_at > SILENCE_SECONDS:
-                connection.close("it does not answer")
+                connection.close("it is not responding")
         self.keep_alive()
         for node in list(self._nodes.values()):
             if node.id not in self._connections and node.id not in self._dialling:
@@ -223,7 +227,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         address = self._next_address(node)
         target = self._resolver.resolve(address)
         if target is None:
-            self._note_unreached(node.id, f"it cannot be found: no address is known for {address}")
+            self._note_unreached(node.id, f"it cannot be reached: cannot resolve {address}")
             return
         family, place = target
         sock = socket.socket(family, socket.SOCK_STREAM)
@@ -323,7 +327,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if older is not None:
             if self._keeps_older(older, connection, theirs.name):
                 return None
-            older.close("it connected anew")
+            older.close("it reconnected")
         self._connections[key] = connection
         self._unreached.pop(key, None)
         self._disks[connection] = theirs.disk
@@ -334,11 +338,11 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
     def _wrong_name(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
         """Say what is wrong with the name that the other side gave; empty if nothing is."""
         if expected is not None and name != expected:
-            return f"it is not at its address: {name} answers there"
+            return f"it is not at its address: {name} responded instead"
         if name == self._name:
-            return "it has the name of this node"
+            return "it has the same name as this node"
         if proved is not None and name not in proved:
-            return f"its certificate is for {', '.join(sorted(proved))}"
+            return f"its certificate was issued for {', '.join(sorted(proved))}"
         return ""
 
     def _keeps_older(self, older: Connection, newer: Connection, their_name: str) -> bool:
@@ -356,7 +360,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
                 self._without_tls ^= {name}
         node = connection.node
         if node is None and not connection.is_client:
-            self._complain("a caller", reason, "from")
+            self._complain("an unidentified client", reason, "from")
         if node is None:
             return
         if self._connections.get(node.id) is connection:
@@ -372,7 +376,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if name in self._nodes and name not in self._connections:
             _, since = self._unreached.get(name, ("", time.monotonic()))
             does = reason.removeprefix("it ")
-            told = does if does != reason else f"cannot be connected to: {reason}"
+            told = does if does != reason else f"is unreachable: {reason}"
             self._unreached[name] = (told, since)
 
     def _complain(self, name: str, reason: str, way: str = "to") -> None:
@@ -381,4 +385,4 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         now = time.monotonic()
         if now - self._complained_at.get(name, -_QUIET_LOG_SECONDS) >= _QUIET_LOG_SECONDS:
             self._complained_at[name] = now
-            _log.info("no connection %s %s: %s", way, name, reason)
+            _log.info("no Raft connection %s %s: %s", way, name, reason)
