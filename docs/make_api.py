@@ -16,31 +16,105 @@ Json = dict[str, Any]
 INTRODUCTION = """\
 # HTTP API
 
-Made by `docs/make_api.py` from the document that every node serves at `/api/v1/openapi.json`; do not
-edit it by hand.
+You can use the HTTP API to manage jobs, runs, nodes and users from your own programs. Every node serves the API under
+`/api/v1` and publishes an OpenAPI document at `/api/v1/openapi.json`. This page lists all [endpoints](#endpoints) and
+[schemas](#schemas). It is generated from the OpenAPI document by `docs/make_api.py`, so do not edit it by hand.
 
-JSON in UTF-8. Times are ISO 8601 with `Z` and milliseconds. Unknown fields are an error. Every node
-answers every call: changes and reads go to the leader. Without a leader reads are answered from the
-node's own copy, with `Croncord-Stale: SECONDS`, and changes get 503 with `Retry-After`;
-`?stale=allow` reads the own copy on purpose. Every answer says `Croncord-Node` and `Croncord-Leader`.
+## Authentication
+
+Send an API token in the `Authorization` header. On a node, you can use the admin token from the data directory. To call
+the API from another host, create a token with `croncord token create`.
 
 ```
-TOKEN=$(cat /var/lib/croncord/admin.token)      # on a node; elsewhere, make one: croncord token create
+TOKEN=$(cat /var/lib/croncord/admin.token)
 curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:8470/api/v1/jobs
 ```
 
-A job's `ETag` is its version. `If-Match: "3"` changes only that version, `If-None-Match: *` only creates; both
-take lists too. A `GET` with `If-None-Match: "3"` gets 304 while the definition is the same, also when its runs and
-state have changed.
+Each endpoint below states the role that it requires. See [Access control](access-control.md) for roles and scopes.
 
-A change with an `Idempotency-Key` may be repeated: it happens once and gives the first answer. What
-was refused is `application/problem+json` (see [Problem](#problem)): 400 malformed, 401, 403, 404, 405,
-409 conflict, 412 version changed, 413 too large, 415, 422 a field is wrong, 429, 503 no leader or not
-ready, 504 the outcome is not known.
+## Request and response format
 
-Clients can be generated from the document, tried with `openapi-python-client` and, with
-`--default-non-nullable false`, `openapi-typescript`.
+- Request and response bodies are JSON, encoded as UTF-8, unless an endpoint lists another media type.
+- Timestamps are in ISO 8601 format, in UTC with milliseconds, for example `2027-01-01T02:30:00.000Z`.
+- A request that contains an unknown field is rejected.
+
+## Consistency and failover
+
+You can send any request to any node except a worker. The node forwards writes to the leader and checks with the leader
+that reads are up to date. Every response has two headers that identify nodes: `Croncord-Node` is the node that
+responded, and `Croncord-Leader` is the current leader.
+
+While the cluster has no leader:
+
+- Reads are served from the node's local copy of the replicated state, which may be out of date. The response has the
+  header `Croncord-Stale: SECONDS`, the time since the node last heard from a leader.
+- Writes fail with status 503 and a `Retry-After` header.
+
+To read a node's local copy even when there is a leader, add `?stale=allow` to the URL.
+
+## Conditional requests
+
+The `ETag` of a job is the version number of its definition. Use it to avoid overwriting another user's changes.
+
+| Request | Header | Effect |
+|---|---|---|
+| Write | `If-Match: "3"` | Changes the job only if it is at version 3. Otherwise returns 412. |
+| Write | `If-None-Match: *` | Creates the job only if it does not exist. Otherwise returns 412. |
+| `GET` | `If-None-Match: "3"` | Returns 304 if the job is still at version 3, even if its runs or state have changed. |
+
+Both `If-Match` and `If-None-Match` also accept a list of ETags.
+
+## Idempotent requests
+
+To make a write safe to retry, send an `Idempotency-Key` header with a unique value of up to 128 characters. If you
+repeat the request with the same key, CronCord applies the change only once and returns the original result. The key has
+no effect on requests that generate a secret, such as creating an API token or a webhook.
+
+## Errors
+
+Error responses have the media type `application/problem+json` and use the [Problem](#problem) schema.
+
+| Status | Meaning |
+|---|---|
+| 400 | The request is malformed. |
+| 401 | The API token is missing, unknown or expired. |
+| 403 | Your role, grants or scopes do not allow the request. |
+| 404 | The resource does not exist, or you cannot access it. |
+| 405 | The endpoint does not support this HTTP method. |
+| 409 | The request conflicts with the current state, for example because a name is already in use. |
+| 412 | The job's version does not satisfy `If-Match` or `If-None-Match`. |
+| 413 | The request body is too large. |
+| 415 | The request body has an unsupported media type. |
+| 421 | The node does not accept the hostname in the `Host` header. |
+| 422 | One or more fields are invalid. The `errors` field of the response lists them. |
+| 429 | There were too many failed attempts. Wait for the number of seconds in `Retry-After`. |
+| 503 | The cluster has no leader, or the node is not ready. Try again later. |
+| 504 | The outcome is unknown: the change may still take effect. |
+
+## Generating a client
+
+You can generate an API client from the OpenAPI document. These generators have been tested:
+
+- `openapi-python-client`
+- `openapi-typescript`, with the option `--default-non-nullable false`
 """
+
+TITLES = {
+    "start": "Triggering a webhook",
+    "started": "Webhook run status",
+    "ping": "Ping URLs",
+    "flows": "Workflows",
+    "views": "Saved views",
+    "logs": "Log search",
+    "schedule": "Schedule preview",
+    "audit": "Audit log",
+    "me": "Current user",
+    "tokens": "API tokens",
+    "setup-link": "Setup link",
+    "signin-link": "Sign-in link",
+    "openapi.json": "OpenAPI document",
+}
+"""Section titles by the first segment of the path, where that segment is not a good title."""
 
 
 def page() -> str:
@@ -51,17 +125,24 @@ def page() -> str:
         for path, methods in document["paths"].items()
         for method, operation in methods.items()
     ]
-    parts = [INTRODUCTION, "## Calls\n"]
+    parts = [INTRODUCTION, _heading("##", "Endpoints", "calls")]
     ordered = sorted(
         enumerate(operations), key=lambda each: (_rank(operations, each[1][0]), each[0])
     )
     for noun, group in groupby((each for _, each in ordered), key=lambda each: _noun(each[0])):
-        parts.append(f"### {noun}\n")
+        anchor = noun.replace(".", "").replace(" ", "-")
+        parts.append(_heading("###", TITLES.get(noun, noun.capitalize()), anchor))
         parts += [_call(path, method, operation) for path, method, operation in group]
-    parts.append("## Shapes\n")
+    parts.append(_heading("##", "Schemas", "shapes"))
     schemas = document["components"]["schemas"]
     parts += [_shape(name, schemas[name]) for name in sorted(schemas)]
     return "\n".join(parts)
+
+
+def _heading(marks: str, title: str, anchor: str) -> str:
+    """Return a heading that links to `anchor` reach, whatever its title is."""
+    is_implied = title.lower().replace(" ", "-") == anchor
+    return ("" if is_implied else f'<a id="{anchor}"></a>\n\n') + f"{marks} {title}\n"
 
 
 def _noun(path: str) -> str:
@@ -75,18 +156,20 @@ def _rank(operations: list[tuple[str, str, Json]], path: str) -> int:
 
 
 def _call(path: str, method: str, operation: Json) -> str:
-    role = operation.get("description", "Anybody may ask.")
+    role = operation.get("description", "Does not require an API token.")
     lines = [f"#### `{method} {path}`\n", f"{operation['summary']}. {role}\n"]
     for parameter in operation["parameters"]:
         if parameter["in"] == "query":
-            must = "; must be given" if parameter["required"] else ""
-            lines.append(f"- `?{parameter['name']}=` {_type(parameter['schema'])}{must}")
+            must = " (required)" if parameter["required"] else ""
+            lines.append(
+                f"- Query parameter `{parameter['name']}`: {_type(parameter['schema'])}{must}"
+            )
     for media, content in operation.get("requestBody", {}).get("content", {}).items():
-        lines.append(f"- body: {_content(media, content)}")
+        lines.append(f"- Request body: {_content(media, content)}")
     for status, answer in operation["responses"].items():
         if status != "default":
             found = [_content(media, each) for media, each in answer.get("content", {}).items()]
-            lines.append(f"- {status}: {' or '.join(found) or 'no body'}")
+            lines.append(f"- Response {status}: {' or '.join(found) or 'no body'}")
     return "\n".join(lines) + "\n"
 
 
@@ -105,7 +188,7 @@ def _shape(name: str, schema: Json) -> str:
         return "\n".join(lines)
     if "properties" not in schema:
         return "\n".join([*lines, f"{_type(schema)}\n"])
-    lines += ["| field | type | |", "|---|---|---|"]
+    lines += ["| Field | Type | Required or default |", "|---|---|---|"]
     required = schema.get("required", [])
     lines += [
         f"| `{field}` | {_type(each)} | {_note(each, must=field in required)} |"
@@ -137,20 +220,20 @@ def _type(schema: Json) -> str:
 
 
 def _simple(schema: Json) -> str:
-    kind = str(schema.get("type", "anything"))
+    kind = str(schema.get("type", "any"))
     if kind == "array":
-        return f"list of {_type(schema.get('items') or {})}"
+        return f"array of {_type(schema.get('items') or {})}"
     values = schema.get("additionalProperties")
     if kind == "object" and isinstance(values, dict) and values:
-        return f"object of {_type(values)}"
-    return {"string": "time" if schema.get("format") == "date-time" else "text"}.get(kind, kind)
+        return f"map of string to {_type(values)}"
+    return "timestamp" if schema.get("format") == "date-time" else kind
 
 
 def _bounds(schema: Json) -> str:
     kinds: tuple[tuple[str, str, str], ...] = (
         ("minimum", "maximum", ""),
         ("minLength", "maxLength", " characters"),
-        ("minItems", "maxItems", " entries"),
+        ("minItems", "maxItems", " items"),
     )
     told: Iterator[str] = (
         f" ({_range(schema.get(low), schema.get(high))}{unit})"

@@ -53,7 +53,7 @@ _log = logging.getLogger(__name__)
 
 
 class PasswordChange(Value, frozen=True, kw_only=True):
-    """What a user says who wants another password."""
+    """Request to change a user's password. The current password is required."""
 
     current_password: str
     password: str
@@ -93,10 +93,13 @@ class AccessService:
         key = self._state_client.state.session_key
         if now is None or (caller.csrf and caller.csrf != csrf_token(caller.session, key)):
             raise Unauthenticated(
-                "what let you in has ended meanwhile", hint="Sign in again, or use another token."
+                "your session or API token is no longer valid",
+                hint="Sign in again, or use another token.",
             )
         if (now.role, now.grants, now.scopes) != (caller.role, caller.grants, caller.scopes):
-            raise Conflict("what you may do was changed meanwhile", hint="Try again.")
+            raise Conflict(
+                "your permissions changed while the request was in progress", hint="Try again."
+            )
 
     def maker(self, name: str, made_at: datetime) -> Caller | None:
         """Return who made something then, with what they may by now; None when they are gone."""
@@ -123,17 +126,18 @@ class AccessService:
             if hmac.compare_digest(known.sha256, digest):
                 if known.expires_at is not None and known.expires_at <= now:
                     raise Unauthenticated(
-                        f"the token {known.name!r} expired on {iso_utc(known.expires_at)}",
-                        hint="Ask an admin for a new one.",
+                        f"API token {known.name!r} expired on {iso_utc(known.expires_at)}",
+                        hint="Ask an admin for a new token.",
                     )
                 return known
         if reason := self._not_ready():
             raise NotReady(
-                f"this node cannot tell yet whose token that is: {reason}",
+                f"this node cannot verify the API token yet: {reason}",
                 hint="Try again in a few seconds.",
             )
         raise Unauthenticated(
-            "the token is not known", hint="It may have been revoked; ask an admin for a new one."
+            "unknown API token",
+            hint="The token may have been revoked. Ask an admin for a new token.",
         )
 
     async def sign_in(
@@ -151,7 +155,7 @@ class AccessService:
         is_theirs = await _is_password_of(user, password)
         if user is None or not is_theirs:
             _tell_failure(f"user:{name[:128]}", address)
-            raise Unauthenticated("the name or the password is wrong")
+            raise Unauthenticated("incorrect username or password")
         self._throttle.succeeded(guess.key)
         return self._begin(user, address)
 
@@ -171,11 +175,13 @@ class AccessService:
         self._throttle.attempt(caller.name)
         user = (await self._state_client.read()).users.get(name)
         if user is None and caller.may("admin"):
-            raise NotFound(f"no user is named {name[:128]!r}", hint="See the list of users.")
+            raise NotFound(
+                f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
+            )
         is_theirs = await _is_password_of(user, wanted.current_password)
         if user is None or not is_theirs:
             _tell_failure(f"user:{name[:128]}", caller.address)
-            raise Invalid([FieldError("current_password", "is not the password of that user")])
+            raise Invalid([FieldError("current_password", "is incorrect")])
         self._throttle.succeeded(caller.name)
         digest = await hash_password(wanted.password)
         changed: User = await self._state_client.propose(
@@ -300,7 +306,7 @@ class AccessService:
         link = self._state_client.state.links.get(sha256(secret))
         if link is None or link.expires_at <= self._state_client.now():
             raise NotFound(
-                "the link was used already or has expired", hint="Make a new one on the node."
+                "this link has expired or was already used", hint="Create a new link on the node."
             )
         return link.purpose
 
@@ -312,7 +318,10 @@ class AccessService:
         maker = self._link_maker(secret)
         await self._spend(secret, "signin")
         if maker is None:
-            raise NotFound("the link does not say who made it", hint="Make a new one on this node.")
+            raise NotFound(
+                "this link is not associated with a user or API token",
+                hint="Create a new link on this node.",
+            )
         return self._begin(maker, address)
 
     async def set_up(
@@ -322,7 +331,7 @@ class AccessService:
         self._link_maker(secret)
         user = await self._people.new_user({"name": name, "role": "admin", "password": password})
         if name in self._state_client.state.users:
-            raise Conflict(f"a user named {name!r} exists already", hint="Choose another name.")
+            raise Conflict(f"user {name!r} already exists", hint="Choose another name.")
         await self._spend(secret, "setup")
         await self._state_client.propose(
             lambda at: PutUser(at=at, by="link:setup", user=user, expect_new=True)
@@ -337,14 +346,18 @@ class AccessService:
         caller = self._in_session(made_by, "")
         if caller is None or not caller.may("admin"):
             raise NotFound(
-                "who made the link is no admin any more, or none on this node",
-                hint="Make a new one on this node.",
+                "the user or API token that created this link no longer has admin access on this "
+                "node",
+                hint="Create a new link on this node.",
             )
         return self._holder(made_by)
 
     async def _spend(self, secret: str, purpose: Purpose) -> None:
         if self.link_purpose(secret) != purpose:
-            raise NotFound("the link is for something else", hint="Make a new one on the node.")
+            raise NotFound(
+                "this link was created for a different purpose",
+                hint="Create a new link on the node.",
+            )
         await self._state_client.propose(
             lambda at: UseLink(at=at, by=f"link:{purpose}", sha256=sha256(secret))
         )

@@ -49,7 +49,8 @@ class ApprovalService:
         run = self._runs.row(await self._state_client.read(), caller, run_id, "run")
         if run.approval is None:
             raise Conflict(
-                "the run needs no approval", hint="The field `approver` of its job asks."
+                "this run does not require approval",
+                hint="Runs require approval only if the job sets `approver`.",
             )
         caller.require_job(_act(run), self._tags(run))
         decided: Run = await self._state_client.propose(

@@ -84,4 +84,8 @@ def _json(caller: Caller, entry: AuditEntry) -> Json:
 def _outcome(caller: Caller, entry: AuditEntry) -> str:
     if not entry.outcome:
         return "done"
-    return "for a reason that may name other jobs" if caller.is_limited else entry.outcome
+    return (
+        "reason hidden because it may name jobs that you cannot access"
+        if caller.is_limited
+        else entry.outcome
+    )

@@ -21,7 +21,7 @@ PARALLEL_MAX = 100
 
 
 class BackfillView(View, frozen=True, kw_only=True):
-    """What is left of a backfill."""
+    """Progress of a backfill: the runs that are still queued or running."""
 
     id: str
     job: str
@@ -60,12 +60,12 @@ class BackfillService:
         errors = []
         if until > self._state_client.now():
             errors.append(
-                FieldError("until", "lies in the future; those ticks will run by themselves")
+                FieldError("until", "must not be in the future; future runs start on schedule")
             )
         if since >= until:
             errors.append(FieldError("since", "must be before until"))
         if not 1 <= max_parallel <= PARALLEL_MAX:
-            message = f"must be a whole number from 1 to {PARALLEL_MAX}"
+            message = f"must be an integer from 1 to {PARALLEL_MAX}"
             errors.append(FieldError("max_parallel", message))
         if errors:
             raise Invalid(errors)
@@ -75,9 +75,12 @@ class BackfillService:
         )
         found = tuple(islice(ticks, TICKS_MAX + 1))
         if not found:
-            raise Invalid([FieldError("since", "the schedule has no tick in this time")])
+            raise Invalid([FieldError("since", "the job has no scheduled times in this range")])
         if len(found) > TICKS_MAX:
-            message = f"there are more than {TICKS_MAX} ticks until then; do it in parts"
+            message = (
+                f"the range contains more than {TICKS_MAX} scheduled times; split it into smaller "
+                "backfills"
+            )
             raise Invalid([FieldError("until", message)])
         values = tuple(scheduled_values(job, tick) for tick in found)
         token = secrets.token_hex(8)
@@ -110,7 +113,10 @@ class BackfillService:
         """End what waits of a backfill, with `kill` also what runs. Raises NotFound when it is over."""
         job = find_job(await self._state_client.read(), caller, ref, "run")
         if self._find(job.id, backfill_id) is None:
-            raise NotFound(f"no backfill {backfill_id[:64]!r} is under way", hint="It may be over.")
+            raise NotFound(
+                f"no active backfill has the ID {backfill_id[:64]!r}",
+                hint="The backfill may have finished already.",
+            )
         await self._state_client.propose(
             lambda at: CancelBackfill(
                 at=at, by=caller.name, job_id=job.id, backfill_id=backfill_id, kill=kill

@@ -34,7 +34,11 @@ _log = logging.getLogger(__name__)
 
 
 class BackupOrder(Value, frozen=True, kw_only=True):
-    """What goes into a backup besides the agreed state."""
+    """Backup options.
+
+    A backup always contains the replicated state. `ledger` adds the run history and the audit log.
+    `output` also adds run logs and artifacts, and implies `ledger`.
+    """
 
     ledger: bool = False
     """The rows of all runs that ended, and the audit trail."""
@@ -93,7 +97,7 @@ class BackupService:
             counts = await self._ledger.days()
             expected = sum(count for count, _ in counts.values())
             header = msgspec.structs.replace(header, rows_expected=expected)
-        _log.info("%s takes a backup at entry %d", caller.name, header.index)
+        _log.info("backup started by %s at Raft log index %d", caller.name, header.index)
         return self._pieces(header, _without_keys(copy))
 
     async def _pieces(self, header: Header, copy: StateCopy) -> AsyncIterator[bytes]:
@@ -185,7 +189,9 @@ class BackupService:
                     yield msgspec.structs.replace(begin, offset=offset, data=data)
                     offset += len(data)
             except CronCordError as error:
-                _log.warning("output of run %s for the backup: %s", key.run_id, error.message)
+                _log.warning(
+                    "cannot read the logs of run %s for the backup: %s", key.run_id, error.message
+                )
             else:
                 yield msgspec.structs.replace(begin, offset=offset, is_last=True)
                 return
@@ -211,7 +217,9 @@ class BackupService:
         try:
             status = await peers.log_status(address, key)
         except CronCordError as error:
-            _log.warning("output of run %s for the backup: %s", key.run_id, error.message)
+            _log.warning(
+                "cannot read the logs of run %s for the backup: %s", key.run_id, error.message
+            )
             return False
         return status is not None and status.complete
 

@@ -44,10 +44,10 @@ class CalendarFeeds:
     ) -> tuple[tuple[Period, ...], CalendarSource]:
         """Read an address for the first time. Raises Invalid, NotReady."""
         url = f"https{url[6:]}" if url.lower().startswith("webcal:") else url
-        if wrong := wrong_url(url) or ("" if is_private_way(url) else "must begin with https://"):
+        if wrong := wrong_url(url) or ("" if is_private_way(url) else "must start with https://"):
             raise Invalid([FieldError("url", wrong)])
         if self._vault is None:
-            raise NotReady("this node has no key to seal addresses with")
+            raise NotReady("this node has no encryption key, so it cannot store the calendar URL")
         try:
             periods = await self._read(url, timezone)
         except CallError as error:
@@ -68,7 +68,9 @@ class CalendarFeeds:
                 await self._look()
             except CronCordError as error:
                 # No majority, or the calendar was changed meanwhile: the next look finds what is due.
-                log.warning("could not note a calendar: %s", error, extra={"action": "calendar"})
+                log.warning(
+                    "could not save a refreshed calendar: %s", error, extra={"action": "calendar"}
+                )
             await self._state_client.clock.sleep(LOOK_SECONDS)
 
     async def _look(self) -> None:
@@ -87,7 +89,9 @@ class CalendarFeeds:
             periods = await self._read(url, calendar.spec.timezone)
         except CallError as failure:
             error = str(failure)
-            log.warning("calendar %s: %s", name, error, extra={"action": "calendar"})
+            log.warning(
+                "could not refresh calendar %s: %s", name, error, extra={"action": "calendar"}
+            )
         await self._state_client.propose(
             lambda at: RecordCalendar(
                 at=at,
@@ -106,15 +110,20 @@ class CalendarFeeds:
                 return self._vault.open(f"{CALENDAR_SEAL}{name}", sealed)
         except StoreError:
             pass
-        raise CallError("its address cannot be read: the cluster secret was changed, set it again")
+        raise CallError(
+            "cannot decrypt the calendar URL because the cluster secret has changed; set the URL "
+            "again"
+        )
 
     async def _read(self, url: str, timezone: str) -> tuple[Period, ...]:
         """Return the periods that an address names now. Raises CallError."""
         status, data = await call("GET", url, _read_all, seconds=ANSWER_SECONDS)
         if 300 <= status < 400:
-            raise CallError(f"{shown_url(url)} leads elsewhere ({status}): give the last address")
+            raise CallError(
+                f"{shown_url(url)} responded with a redirect (HTTP {status}); specify the final URL"
+            )
         if status != 200:
-            raise CallError(f"{shown_url(url)} answered {status}")
+            raise CallError(f"{shown_url(url)} responded with HTTP {status}")
         try:
             return await self._reader.periods(data, timezone, self._state_client.now())
         except Invalid as invalid:
@@ -131,5 +140,5 @@ async def _read_all(answer: aiohttp.ClientResponse) -> bytes:
     async for chunk in answer.content.iter_any():
         data += chunk
         if len(data) > BYTES_MAX:
-            raise CallError(f"its answer is larger than {BYTES_MAX // 2**20} MiB")
+            raise CallError(f"the response is larger than {BYTES_MAX // 2**20} MiB")
     return bytes(data)

@@ -52,7 +52,9 @@ class CalendarReader:
                     process.kill()
                     await process.wait()
         if not said:
-            raise Invalid([FieldError("text", "cannot be read: it takes more than it may")])
+            raise Invalid(
+                [FieldError("text", "parsing the calendar file exceeded the time or memory limit")]
+            )
         answer = msgspec.msgpack.decode(said, type=Answer)
         if answer.errors:
             raise Invalid(answer.errors, hint=answer.hint)

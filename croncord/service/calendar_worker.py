@@ -40,7 +40,13 @@ def answer(data: bytes) -> Answer:
     except Invalid as invalid:
         return Answer(errors=invalid.errors, hint=invalid.hint)
     except (TimeoutError, MemoryError):
-        return Answer(errors=(FieldError("text", "takes too much to read"),))
+        return Answer(
+            errors=(
+                FieldError(
+                    "text", "parsing the calendar file exceeded the CPU time or memory limit"
+                ),
+            )
+        )
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
 

@@ -21,14 +21,17 @@ from croncord.state.state import ClusterState
 
 
 class PeriodView(View, frozen=True, kw_only=True):
-    """From an instant up to another."""
+    """A time range from `start` to `end`."""
 
     start: Time
     end: Time
 
 
 class CalendarSourceView(View, frozen=True, kw_only=True):
-    """An address from which the periods of a calendar are read again each hour."""
+    """The URL from which a calendar's periods are refreshed every hour.
+
+    `address` omits the URL path, which may be secret.
+    """
 
     address: str
     """Without its path, which may be a secret."""
@@ -40,7 +43,7 @@ class CalendarSourceView(View, frozen=True, kw_only=True):
 
 
 class CalendarView(View, frozen=True, kw_only=True):
-    """A calendar and who uses it."""
+    """A calendar and the jobs that use it."""
 
     name: str
     kind: str
@@ -109,7 +112,7 @@ class CalendarService:
             source = None if held is None else held.source
         spec = read_calendar({"name": name} | tidy, may_be_empty=source is not None)
         if spec.name != name:
-            message = f"is {spec.name!r}, but the address says {name!r}"
+            message = f"is {spec.name!r} in the request body but {name!r} in the URL"
             raise Invalid([FieldError("name", message)])
         if source is not None:
             # Its days may begin in another zone now.
@@ -132,7 +135,13 @@ class CalendarService:
             data, spec.timezone, self._state_client.now(), caller=caller.name
         )
         if not periods:
-            raise Invalid([FieldError("text", "has no event from a year ago to five years ahead")])
+            raise Invalid(
+                [
+                    FieldError(
+                        "text", "contains no events between one year ago and five years from now"
+                    )
+                ]
+            )
         return msgspec.structs.replace(spec, periods=periods)
 
     async def import_address(self, caller: Caller, name: str, url: str, fields: Json) -> Json:
@@ -192,5 +201,8 @@ class CalendarService:
 def _find(agreed: ClusterState, name: str) -> Calendar:
     calendar = agreed.calendars.get(name)
     if calendar is None:
-        raise NotFound(f"no calendar is named {name[:128]!r}", hint="See the list of calendars.")
+        raise NotFound(
+            f"calendar {name[:128]!r} not found",
+            hint="List calendars with `croncord calendar list`.",
+        )
     return calendar

@@ -105,9 +105,11 @@ class Caller:
                 {tag for grant in self.grants if grant.role == role for tag in grant.tags}
             )
             raise Forbidden(
-                f"this needs the role {role} for a job with the tags "
-                f"{', '.join(sorted(tags)) or '(none)'}; {self.name} has it for {', '.join(allowed)}",
-                hint=f"Give the job one of the tags {', '.join(allowed)}, or ask an admin.",
+                f"this action requires the {role} role for jobs with the tags "
+                f"{', '.join(sorted(tags)) or '(none)'}; {self.name} has that role only for the "
+                f"tags {', '.join(allowed)}",
+                hint=f"Add one of these tags to the job: {', '.join(allowed)}. Or ask an admin "
+                "for access.",
             )
 
     def may_define(self, spec: JobSpec) -> bool:
@@ -123,9 +125,10 @@ class Caller:
         if not self.may_define(spec):
             allowed = "; or ".join(grant.words() for grant in self._editing(spec))
             raise Forbidden(
-                f"the job would run as {spec.user or 'the user of the daemon'} on "
-                f"{_nodes_words(spec)}; {self.name} is {allowed}",
-                hint="Set `user` and `target.labels` to what is allowed, or ask an admin.",
+                f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
+                f"{_nodes_words(spec)}; granted access: {allowed}",
+                hint="Set `user` and `target.labels` to values that your grants allow, or ask an "
+                "admin.",
             )
 
     def _editing(self, spec: JobSpec) -> list[Grant]:
@@ -148,17 +151,18 @@ class Caller:
     def _refused(self, role: Role, act: Scope) -> Forbidden:
         if not self._is_in_scope(act):
             return Forbidden(
-                f"this needs the scope {act}; {self.name} has {', '.join(self.scopes)}",
+                f"this action requires the {act} scope; {self.name} has only these scopes: "
+                f"{', '.join(self.scopes)}",
                 hint="Use a token with that scope.",
             )
         article = "a" if role == "viewer" else "an"
-        own = "limited to some jobs" if self.grants else self.role
+        own = "has access to specific jobs only" if self.grants else f"has the {self.role} role"
         return Forbidden(
-            f"this needs the role {role}; {self.name} is {own}",
+            f"this action requires the {role} role; {self.name} {own}",
             hint=f"Sign in as {article} {role}, or ask an admin for the role.",
         )
 
 
 def _nodes_words(spec: JobSpec) -> str:
     labels = ", ".join(f"{key}={value}" for key, value in spec.target.labels.items())
-    return f"nodes with {labels}" if labels else "nodes with any labels"
+    return f"nodes labeled {labels}" if labels else "any node"

@@ -38,7 +38,11 @@ _TICKS_MAX = 1000
 
 
 class CatchUp(View, frozen=True, kw_only=True):
-    """A job with ticks that were missed, or with caught-up runs that have not started."""
+    """A job that is behind schedule.
+
+    It has overdue scheduled runs that the leader has not processed, or catch-up runs that have not
+    started.
+    """
 
     job: str
     job_id: str
@@ -100,7 +104,11 @@ LABEL_LIMIT_MAX = 1_000_000
 
 
 class WantedLogLevel(Value, frozen=True, kw_only=True):
-    """How much a node is to say about itself."""
+    """Request to change a node's daemon log level.
+
+    `default` restores the configured log level. Without `for_seconds`, the change lasts until you
+    change it again.
+    """
 
     level: LogLevel | Literal["default"]
     """`default` is what its settings say."""
@@ -145,7 +153,7 @@ class ClusterFacts(View, frozen=True, kw_only=True):
 
 
 class ClusterView(ClusterFacts, frozen=True, kw_only=True):
-    """The cluster as the asked node sees it, with what to think of it."""
+    """Cluster status and health, as seen by the node that handled the request."""
 
     health: Health
 
@@ -225,7 +233,9 @@ class ClusterService:
         """Return one machine. Raises NotFound."""
         found = next((n for n in await self.nodes(stale=stale) if n["name"] == name), None)
         if found is None:
-            raise NotFound(f"no node is named {name[:128]!r}", hint="See the list of nodes.")
+            raise NotFound(
+                f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
+            )
         return found
 
     async def drain(self, caller: Caller, name: str) -> Json:
@@ -240,7 +250,7 @@ class ClusterService:
         """Drain or undrain the nodes that match; returns how many do. Raises Invalid."""
         caller.require("admin")
         if wanted == ALL_NODES:
-            raise Invalid([FieldError("label", "say which machines")])
+            raise Invalid([FieldError("label", "specify a filter that selects the nodes")])
         nodes = await self.nodes(wanted)
         others = [node["name"] for node in nodes if node["draining"] != draining]
         for start in range(0, len(others), _AT_ONCE):
@@ -280,12 +290,16 @@ class ClusterService:
         caller.require("admin")
         limits = {"=".join(map(str.strip, k.split("=", 1))): limit for k, limit in limits.items()}
         wrong = [
-            FieldError(f"limits.{label[:64]}", "must be `key=value` and a whole number from 0 on")
+            FieldError(
+                f"limits.{label[:64]}",
+                "the label must be `key=value` and the limit an integer from 0 to "
+                f"{LABEL_LIMIT_MAX}",
+            )
             for label, limit in limits.items()
             if not all(label.partition("=")) or not 0 <= limit <= LABEL_LIMIT_MAX
         ]
         if len(limits) > LABELS_MAX:
-            wrong = [FieldError("limits", f"has more than {LABELS_MAX} entries")]
+            wrong = [FieldError("limits", f"must have at most {LABELS_MAX} entries")]
         if wrong:
             raise Invalid(wrong)
         value = await self._state_client.propose(
@@ -300,10 +314,15 @@ class ClusterService:
         if status.leader != self._name:
             leader = self._state_client.state.nodes.get(status.leader or "")
             if leader is None or self._peers is None:
-                raise NoLeader("nobody leads", hint="Wait for an election, then try again.")
+                raise NoLeader(
+                    "the cluster has no leader",
+                    hint="Wait for a leader to be elected, then try again.",
+                )
             await self._peers.hand_over(leader.http)
         elif len(status.members) < 2:
-            raise Conflict("there is no other node to lead", hint="Add a node first.")
+            raise Conflict(
+                "there is no other voter to transfer leadership to", hint="Add a node first."
+            )
         else:
             await self._state_client.replica.transfer_leadership()
         await self._state_client.replica.barrier()
@@ -317,17 +336,20 @@ class ClusterService:
         """Return why this node is no caught-up member of a led cluster; empty when it is."""
         status = self._state_client.replica.status()
         if status.refusal or not self.freshness()["has_leader"]:
-            return status.refusal or "no leader is known"
+            return status.refusal or "no known leader"
         own = next((node for node in self._watch.views() if node.name == self._name), None)
         if status.commit_index - status.applied_index > LAG_MAX:
-            return f"catching up: {status.applied_index} of {status.commit_index}"
+            return (
+                f"catching up: applied {status.applied_index} of {status.commit_index} Raft log "
+                "entries"
+            )
         if own is not None and (own.behind_seconds or 0.0) > LAG_WARNING_SECONDS:
-            return f"it has not applied what was agreed {own.behind_seconds:.0f} s ago"
+            return f"replication is {own.behind_seconds:.0f} s behind"
         if not status.is_settled:
-            lost = "went back in time" if status.rolled_back else "was empty"
-            return f"its disk {lost}; it does not count as a voter yet"
+            lost = "was rolled back" if status.rolled_back else "was empty"
+            return f"this node's data directory {lost}, so the node does not count as a voter yet"
         if own is None or not self._state_client.state.cluster_id:
-            return "the cluster has not taken it in yet"
+            return "this node has not finished joining the cluster"
         return ""
 
     def peer_status(self, raft: str) -> PeerStatus:
@@ -348,16 +370,20 @@ class ClusterService:
         status, state = self._state_client.replica.status(), self._state_client.state
         if reason := self.not_ready():
             return f"not ready: {reason}; {self._voters(status)}"
-        does = "leads" if status.leader == self._name else f"{status.leader} leads"
+        does = (
+            "this node is the leader"
+            if status.leader == self._name
+            else f"leader is {status.leader}"
+        )
         runs = len(state.runs_of_node(self._name))
         health = self.health()
         more = "" if health.verdict == "ok" else f"; {health.title}: {health.detail}"
-        return f"{does}; {self._voters(status)}; {runs} runs in hand here{more}"
+        return f"{does}; {self._voters(status)}; active runs on this node: {runs}{more}"
 
     def _voters(self, status: ReplicaStatus) -> str:
         voters = set(status.members) or {self._name}
         reached = len(voters & {*status.reachable, self._name})
-        return f"{reached} of {len(voters)} voters reached"
+        return f"{reached} of {len(voters)} voters reachable"
 
     def freshness(self) -> Json:
         """Return how old this node's copy may be, and whom else to ask. Waits for nothing."""

@@ -38,11 +38,15 @@ class DrillService:
         agreed = await self._state_client.read()
         node = agreed.nodes.get(name)
         if node is None:
-            raise NotFound(f"no node is named {name[:64]!r}", hint="See the list of nodes.")
+            raise NotFound(
+                f"node {name[:64]!r} not found", hint="List nodes with `croncord node list`."
+            )
         if is_worker(node):
-            raise Conflict(f"{name} is a worker: the cluster decides nothing with it")
+            raise Conflict(
+                f"cannot freeze {name}: it is a worker, and workers take no part in failover"
+            )
         if not node.up:
-            raise Conflict(f"{name} is down already")
+            raise Conflict(f"node {name} is already down")
         self.check_majority_without(name)
         freeze = self._way_to(name, node.http)
         await self._state_client.propose(
@@ -57,7 +61,7 @@ class DrillService:
             return self._freeze
         if name != self._name and self._peers is not None:
             return partial(self._peers.freeze, http)
-        raise Unreachable(f"{name} cannot be frozen from here")
+        raise Unreachable(f"this node cannot freeze {name}")
 
     def check_majority_without(self, name: str) -> None:
         """Raise Conflict when the voters that answer, without this one, are no majority."""
@@ -67,7 +71,7 @@ class DrillService:
         needed = len(voters) // 2 + 1
         if name in voters and len(left) < needed:
             raise Conflict(
-                f"without {name}, {len(left)} of {len(voters)} voters answer and a majority is "
-                f"{needed}: nothing would be decided",
-                hint="Drill with at least three voters that all answer.",
+                f"freezing {name} would lose quorum: {len(left)} of {len(voters)} voters would be "
+                f"reachable, and {needed} are required",
+                hint="A failover drill needs at least three voters, all of them reachable.",
             )

@@ -19,7 +19,10 @@ _LINES_MAX = 1000
 
 
 class TickChanges(View, frozen=True, kw_only=True):
-    """Which ticks appear and vanish when a definition is saved."""
+    """Scheduled times that saving a job definition would add or remove, up to 24 hours ahead.
+
+    Each list contains at most 50 times.
+    """
 
     until: Time
     """The comparison ends here: a day ahead, earlier for jobs that run very often."""

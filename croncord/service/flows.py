@@ -47,7 +47,7 @@ _End = Literal["open", "success", "failure", "none"]
 
 
 class FlowPart(View, frozen=True, kw_only=True):
-    """A job of a flow."""
+    """A step of a workflow: one job and its runs in that workflow."""
 
     job: str
     job_id: str
@@ -68,7 +68,10 @@ class FlowPart(View, frozen=True, kw_only=True):
 
 
 class FlowView(View, frozen=True, kw_only=True):
-    """What one trigger set off."""
+    """One execution of a workflow.
+
+    It contains the first run and the downstream runs that it triggered, grouped into steps (`parts`).
+    """
 
     flow: str
     state: str
@@ -156,13 +159,21 @@ class FlowService:
         run = self._runs.row(agreed, caller, run_id, "run")
         job = agreed.jobs.get(run.job_id)
         if job is None:
-            raise NotFound(f"the job {run.job!r} was deleted", hint="Create it again first.")
+            raise NotFound(f"job {run.job!r} was deleted", hint="Create the job again first.")
         if run.is_open or run.state is RunState.SUCCEEDED:
-            hint = "Wait for its end, or kill it." if run.is_open else "Run it again instead."
-            raise Conflict(f"the run is {run.state}: a flow goes on from what failed", hint=hint)
+            hint = (
+                "Wait for the run to finish, or kill it."
+                if run.is_open
+                else "Rerun the job instead."
+            )
+            raise Conflict(
+                f"cannot retry the workflow from this run because its state is {run.state}",
+                hint=hint,
+            )
         if run.target and run.target not in agreed.nodes:
             raise Conflict(
-                f"the node {run.target} is no member any more", hint="Go on from a later part."
+                f"node {run.target} is no longer in the cluster",
+                hint="Retry the workflow from a later step.",
             )
         environment = run.environment if environment is None else environment
         require_variables(caller, job, environment)
@@ -321,7 +332,7 @@ def _unmet(job: Job, ends: Mapping[str, _End]) -> str:
     }
     if failed := [name for name, end in ended.items() if end == "failure"]:
         return f"cannot start: {join_names(failed)} did not succeed"
-    return f"only runs if {join_names(ended)} fails" if ended else ""
+    return f"runs only if {join_names(ended)} fails" if ended else ""
 
 
 def _to_come(job: Job, ends: Mapping[str, _End]) -> tuple[str, str]:
@@ -334,7 +345,7 @@ def _to_come(job: Job, ends: Mapping[str, _End]) -> tuple[str, str]:
         if unmet or never:
             return NOT_STARTED, unmet or f"{join_names(never)} did not run"
     if open_:
-        return WAITING, f"waits for {join_names(open_)}"
+        return WAITING, f"waiting for {join_names(open_)}"
     return NOT_STARTED, _unmet(job, ends) or f"{join_names(wishes)} did not run"
 
 

@@ -77,7 +77,10 @@ class GivenFilesService:
                 async for piece in pieces:
                     size += len(piece)
                     if size > BYTES_MAX:
-                        raise TooLarge(f"a run may be given {BYTES_MAX // 2**20} MiB of files")
+                        raise TooLarge(
+                            f"the input files of a run must not exceed {BYTES_MAX // 2**20} MiB "
+                            "in total"
+                        )
                     digest.update(piece)
                     at = await self._logs.append(key, at, frames.add(piece))
             name = f"{parameter}/{file.name}"
@@ -86,7 +89,10 @@ class GivenFilesService:
         await self._logs.append(key, at, frames.add(listing) + frames.end())
         stored = await self._logs.close(key)
         if stored.truncated_bytes or not stored.complete:
-            raise StoreError("this node has no room for the files", hint="Ask another node.")
+            raise StoreError(
+                "this node does not have enough disk space for the input files",
+                hint="Send the request to another node.",
+            )
         nodes = self._state_client.state.nodes.values()
         up = [node.name for node in nodes if node.up and not is_worker(node)]
         return GivenFiles(
@@ -109,8 +115,8 @@ class GivenFilesService:
             listing = await stored.listing()
         except CronCordError as error:
             raise Conflict(
-                f"the files of run {run.id} are not to be had: {error.message}",
-                hint="Start the job with the files again.",
+                f"the input files of run {run.id} are not available: {error.message}",
+                hint="Start the job and upload the files again.",
             ) from error
         found = dict(instead)
         for file, at in listing.places():

@@ -16,7 +16,7 @@ from croncord.service.lookup import sees, sees_job_id
 from croncord.state.dependents import circle
 from croncord.state.state import ClusterState, join_names
 
-_HIDDEN = "a job that you may not see"
+_HIDDEN = "a job that you cannot access"
 _RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
 
 
@@ -101,7 +101,7 @@ def refused_in_reach(
             raise
         found = (state.job_named(name) for name in circle(state, job_id, spec))
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
-        message = f"jobs would wait for each other: {' after '.join(names)}"
+        message = f"circular dependency: {' after '.join(names)}"
         raise Invalid([FieldError("after", message)]) from None
 
 
@@ -113,8 +113,8 @@ def _needed(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
     """Refuse to delete or rename what others run after, naming those in reach."""
     seen = [user.name for user in after if sees(caller, user)]
     if not seen:
-        return Conflict(f"{_HIDDEN} runs after {job.name!r}", hint="Ask an admin.")
+        return Conflict(f"{_HIDDEN} depends on {job.name!r}", hint="Ask an admin.")
     return Conflict(
-        f"{join_names(seen)} {'runs' if len(seen) == 1 else 'run'} after {job.name!r}",
-        hint="Change or delete them first.",
+        f"{join_names(seen)} {'depends' if len(seen) == 1 else 'depend'} on {job.name!r}",
+        hint="Edit or delete the downstream jobs first.",
     )

@@ -43,15 +43,19 @@ JOBS_MAX: Final = 500
 _TIMES: Final = 3
 _LEVEL_OF_ORIGINS: Final = 2
 _READ_AS: Final[Mapping[TextKind, str]] = {
-    "cronicle": "Events of Cronicle",
-    "dkron": "Jobs of Dkron",
+    "cronicle": "Cronicle events",
+    "dkron": "Dkron jobs",
     "toml": "Job files",
     "json": "Job files",
 }
 
 
 class ImportWish(Value, frozen=True, kw_only=True):
-    """A crontab, an export of Cronicle or Dkron, or a job file in TOML or JSON, and what is known of it."""
+    """Request to import jobs.
+
+    `text` is a crontab, a Cronicle or Dkron export, or a job file in TOML or JSON. Set `dry_run` to
+    preview the import without changing any jobs.
+    """
 
     text: str
     kind: TextKind | Literal[""] = ""
@@ -80,7 +84,7 @@ class ImportWish(Value, frozen=True, kw_only=True):
 
 
 class FieldDifference(View, frozen=True, kw_only=True):
-    """What importing changes in one field."""
+    """The change that an import makes to one field of a job."""
 
     field: str
     before: Any
@@ -88,7 +92,10 @@ class FieldDifference(View, frozen=True, kw_only=True):
 
 
 class ImportedView(View, frozen=True, kw_only=True):
-    """A part of the text, and what becomes of it."""
+    """One entry of the imported file, such as a crontab line, and the change that it causes.
+
+    `refused` is the reason if the entry cannot be imported.
+    """
 
     source: str
     """`line 3`, or what the old scheduler calls the job."""
@@ -120,7 +127,7 @@ class ImportedView(View, frozen=True, kw_only=True):
 
 
 class ImportAnswer(View, frozen=True, kw_only=True):
-    """What became of a text."""
+    """The result or preview of an import."""
 
     kind: TextKind
     read_as: str
@@ -178,7 +185,7 @@ class ImportService:
         caller.require_some_job("edit")
         state = await self._state_client.read()
         if wish.node and wish.node not in state.nodes:
-            raise Invalid([FieldError("node", f"no node is named {wish.node[:128]!r}")])
+            raise Invalid([FieldError("node", f"node {wish.node[:128]!r} not found")])
         zone_info(wish.timezone)
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
             around = Around(await self._current(caller), state.level, self._state_client.now())
@@ -280,8 +287,8 @@ def read_text(wish: ImportWish, around: Around) -> tuple[TextKind, str, list[_It
 
 def _bounded(count: int, what: str) -> None:
     if count > JOBS_MAX:
-        message = f"it has {count:,} {what}; at most {JOBS_MAX} are taken at once"
-        raise ConfigError(message, hint="Give a part of it, or use the command line.")
+        message = f"the input has {count:,} {what}; the limit is {JOBS_MAX} per import"
+        raise ConfigError(message, hint="Split the input into smaller parts, or use the CLI.")
 
 
 def _crontab(
@@ -310,11 +317,11 @@ def _crontab(
     stale = compare_crontabs([crontab], lines, home, around.jobs)
     items = [_line(line) for line in lines]
     for job in stale:
-        notes = [job.doubt or "its line is gone"]
+        notes = [job.doubt or "its line is no longer in the crontab"]
         change: Literal["unchanged", "delete"] = "unchanged" if job.doubt else "delete"
         items.append(_Item("", notes=notes, change=change, version=job.version, gone=job.name))
-    whose = f"The crontab of {user}" if user else f"A {'system ' if system else ''}crontab"
-    return f"{whose}, read as {cron.name} reads it", items
+    whose = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"
+    return f"{whose}, parsed with the rules of {cron.name}", items
 
 
 def _line(line: ImportedLine) -> _Item:
@@ -329,7 +336,7 @@ def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iter
     """Yield the jobs of Cronicle and Dkron."""
     reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
     found = reader(
-        text.encode(errors="replace"), name=wish.file or "the text", timezone=wish.timezone
+        text.encode(errors="replace"), name=wish.file or "the input", timezone=wish.timezone
     )
     _bounded(len(found), "jobs")
     jobs = read_found(found, prefix=wish.prefix, paused=wish.paused, now=around.now, count=_TIMES)
@@ -347,18 +354,19 @@ def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iter
 
 def _files(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
     """Yield the jobs of a file as `job apply` reads it."""
-    name, form = wish.file or "the text", kind.upper()
+    name, form = wish.file or "the input", kind.upper()
     try:
         described = jobs_in(parse(text, form), name)
     except ValueError as error:
-        raise ConfigError(f"{name} is not {form}: {error}") from None
+        raise ConfigError(f"{name} is not valid {form}: {error}") from None
     _bounded(len(described), "jobs")
     taken: set[str] = set()
     for number, fields in enumerate(described, 1):
         item = _Item(str(fields.get("name") or f"job {number}"))
         if "script_file" in fields:
             item.refusal = (
-                "its script is in another file: write it as `script`, or use `croncord job apply`"
+                "`script_file` is not supported here; put the script in `script`, or use "
+                "`croncord job apply`"
             )
         else:
             _take_file(item, dict(fields), wish, around, taken)
@@ -376,7 +384,7 @@ def _take_file(
         item.refusal = error.message
         return
     if spec.name in taken:
-        item.refusal = "its name is described twice"
+        item.refusal = "another job in this file has the same name"
         return
     taken.add(spec.name)
     [change] = plan([spec], around.jobs, prune=False)

@@ -44,7 +44,7 @@ _log = logging.getLogger(__name__)
 
 
 class NewJobAddress(Value, frozen=True, kw_only=True):
-    """What to say of a new address."""
+    """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job."""
 
     name: Name
     """What it is for: `gitlab`."""
@@ -52,7 +52,7 @@ class NewJobAddress(Value, frozen=True, kw_only=True):
 
 
 class JobAddressView(View, frozen=True, kw_only=True):
-    """A secret address of a job, without its key."""
+    """A webhook or ping URL of a job. The secret key is not included."""
 
     id: str
     name: str
@@ -67,7 +67,10 @@ class JobAddressView(View, frozen=True, kw_only=True):
 
 
 class RunOutcome(View, frozen=True, kw_only=True):
-    """How a run does that was started through a secret address."""
+    """Status of a run that a webhook started.
+
+    Poll the URL in `again` for updates. `page` links to the run in the web UI.
+    """
 
     run: str
     job: str
@@ -229,7 +232,7 @@ class JobAddressService:
         said = _EVENT.fullmatch(event)
         code = int(said[1]) if said and said[1] else None
         if said is None or (code or 0) > EXIT_STATUS_MAX:
-            message = "is none of start, success, failure and the numbers from 0 to 255"
+            message = "must be start, success, failure, or an exit code from 0 to 255"
             raise Invalid([FieldError("event", message)])
         caller = self._starter(job_id, address, remote)
         token = caller_check.set(lambda: self._confirm(job_id, address))
@@ -270,7 +273,8 @@ class JobAddressService:
         maker = self._access.maker(address.created_by, address.created_at)
         if job is None or maker is None or not maker.may_job("run", job.spec.tags):
             raise Forbidden(
-                _problem(address), hint="Have somebody who may run it make another address."
+                _problem(address),
+                hint="Ask a user who is allowed to run the job to create a new URL.",
             )
         name = f"address:{address.name}"
         return replace(maker, name=name, address=remote, scopes=("run",), session=None)
@@ -283,7 +287,7 @@ def _event(word: str, code: int | None) -> Literal["start", "success", "failure"
 
 
 def _problem(address: JobAddress) -> str:
-    return f"{address.created_by}, who made the address, may not run the job any more"
+    return f"this URL was created by {address.created_by}, who is no longer allowed to run the job"
 
 
 def _proof(address: JobAddress, run_id: str) -> str:
@@ -307,5 +311,5 @@ def _outcome(run: Run, site: str, proof: str) -> Json:
 def _refused(what: str, remote: str) -> NotFound:
     _log.warning("address refused: %r from %s", what[:64], remote, extra={"address": remote})
     return NotFound(
-        "there is no such address", hint="It may have been withdrawn; ask for another one."
+        "unknown webhook or ping URL", hint="The URL may have been revoked. Ask for a new URL."
     )

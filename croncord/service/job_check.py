@@ -68,7 +68,7 @@ class JobCheck:
         stored = old.spec if old is not None and sees(caller, old) else None
         errors, spec = await self._read(caller, fields, stored)
         if taken is not None and taken.id != fields.get("id"):
-            errors.append(FieldError("name", f"a job named {taken.name!r} exists already"))
+            errors.append(FieldError("name", f"job {taken.name!r} already exists"))
         if spec is not None:
             spec = plainly_named(spec, old)
             errors += naming_errors(spec, old)
@@ -141,14 +141,14 @@ class JobCheck:
             told["notes"] = list(dict.fromkeys(notes))
             if not times and spec.schedule != ("@manual",):
                 warnings.append(
-                    "Its calendars let none of the next ticks run."
+                    "The job's calendars block all of its upcoming scheduled runs."
                     if next(ticks_after(spec, key, anchor, now), None)
-                    else "Nothing is due any more: the schedule lies in the past."
+                    else "The schedule has no future run times."
                 )
         if old is not None:
             warnings += _too_slow(old, state, spec)
         warnings += [
-            f"There is no calendar named {name!r} yet."
+            f"Calendar {name!r} does not exist yet."
             for name in spec.calendars
             if name not in state.calendars
         ]
@@ -157,15 +157,17 @@ class JobCheck:
             told["matching_nodes"] = [node.name for node in nodes]
             told["placement"] = placement(state, spec).text
             if not nodes:
-                warnings.append("No node matches the target now; its runs would be missed.")
+                warnings.append(
+                    "No node currently matches the job's target, so its runs would be missed."
+                )
             elif not any(node.up and not node.draining for node in nodes):
-                warnings.append("Every matching node is down or draining now.")
+                warnings.append("All matching nodes are currently down or draining.")
             elif spec.limits.cpu_percent is not None and without_cpu_limits(
                 self._node_reports()
             ).issuperset(node.name for node in nodes):
                 warnings.append(
-                    "No matching node can hold runs to limits.cpu_percent now; they would not start. "
-                    "`croncord node show` says what a node lacks."
+                    "No matching node can currently enforce limits.cpu_percent, so runs would "
+                    "not start. Run `croncord node show` to see what a node is missing."
                 )
         return told | {"next": [iso_utc(time) for time in times], "warnings": warnings}
 
@@ -208,7 +210,12 @@ def _too_slow(old: Job, state: ClusterState, spec: JobSpec) -> list[str]:
     if not took or between is None or median(took) <= between:
         return []
     usual = span(round(median(took)))
-    return [f"Its last runs took {usual}, longer than the {span(between)} between two ticks."]
+    return [
+        (
+            f"Recent runs took about {usual}, which is longer than the {span(between)} between "
+            "scheduled runs."
+        )
+    ]
 
 
 def _unseen_upstream(spec: JobSpec, state: ClusterState, caller: Caller) -> list[str]:
@@ -216,7 +223,7 @@ def _unseen_upstream(spec: JobSpec, state: ClusterState, caller: Caller) -> list
         entry.job: state.job_named(entry.job) for entry in spec.after if entry.job != spec.name
     }
     return [
-        f"There is no job named {name!r} to run after yet."
+        f"Upstream job {name!r} does not exist yet."
         for name, job in found.items()
         if job is None or not sees(caller, job)
     ]
@@ -230,7 +237,12 @@ def _never_in_one_flow(spec: JobSpec, state: ClusterState) -> list[str]:
     if set.intersection(*(_with_all_before(state, name) for name in names)):
         return []
     listed = ", ".join(names)
-    return [f"No job starts all of {listed}: without a common flow this one would not start."]
+    return [
+        (
+            f"This job would never start: it waits for all of {listed}, but no single workflow "
+            "contains all of those jobs."
+        )
+    ]
 
 
 def _with_all_before(state: ClusterState, name: str) -> set[str]:
@@ -247,7 +259,7 @@ def _with_all_before(state: ClusterState, name: str) -> set[str]:
 def _unseen_secrets(spec: JobSpec, state: ClusterState, caller: Caller) -> list[str]:
     found = {name: state.secrets.get(name) for name in spec.secrets}
     return [
-        f"There is no secret named {name!r}; the job cannot be saved with it."
+        f"Secret {name!r} does not exist. Create or remove the secret before you save the job."
         for name, secret in found.items()
         if secret is None or not may_use_secret(caller, secret)
     ]

@@ -43,17 +43,18 @@ class JobMetrics:
         names = [(job, {"job_name": job.name}) for job in shown]
         yield gauges(
             "croncord_job_last_success_timestamp_seconds",
-            "When the newest successful run of the job ended; none before the first",
+            "Unix time at which the job's latest successful run finished; absent until the first "
+            "success",
             [(name, _timestamp(self._success(job.id, rows[job.id]))) for job, name in names],
         )
         yield gauges(
             "croncord_job_last_duration_seconds",
-            "How long the newest run of the job that has ended took",
+            "Duration of the job's latest finished run",
             [(name, _duration(rows[job.id])) for job, name in names],
         )
         yield gauges(
             "croncord_job_consecutive_failures",
-            "Runs in a row, up to the newest, that did not succeed",
+            "Number of consecutive unsuccessful runs of the job, up to its latest run",
             [(name, job.failures) for job, name in names],
         )
         yield gauges(
@@ -64,7 +65,7 @@ class JobMetrics:
         total = sum(1 for _ in _seen(state, caller)) if caller.is_limited else len(state.jobs)
         yield gauge(
             "croncord_jobs_omitted",
-            f"Jobs without series of their own: there are more than {JOBS_MAX}",
+            f"Number of jobs that have no per-job metrics because of the limit of {JOBS_MAX} jobs",
             max(0, total - len(shown)),
         )
 

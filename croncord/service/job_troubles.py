@@ -22,7 +22,11 @@ _SHOWN: Final = 100
 
 
 class TroubledJob(View, frozen=True, kw_only=True):
-    """A job whose last run that came to an end did not succeed."""
+    """A job that is failing.
+
+    One of its runs in the last 24 hours failed, timed out, was lost or was missed, and no run has
+    succeeded since.
+    """
 
     job: str
     job_id: str

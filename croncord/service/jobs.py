@@ -130,7 +130,7 @@ class JobService:
         agreed = await self._state_client.read(stale=stale)
         on = agreed.nodes.get(node)
         if node and on is None:
-            raise Invalid([FieldError("node", f"no node is named {node[:128]!r}")])
+            raise Invalid([FieldError("node", f"node {node[:128]!r} not found")])
         words = q.lower().split()
         if is_kept(agreed, key) and not (words or tag or state or node or caller.is_limited):
             ahead = partial(follow, agreed, sort)
@@ -186,7 +186,7 @@ class JobService:
     ) -> Preview:
         """Return the next times of an expression, in English and with notes."""
         if not 1 <= n <= PREVIEW_MAX:
-            raise Invalid([FieldError("n", f"must be a whole number from 1 to {PREVIEW_MAX}")])
+            raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
         return preview(expr, tz, after or self._state_client.now(), n, dst)
 
     async def validate(self, caller: Caller, fields: Json) -> Json:
@@ -218,10 +218,12 @@ class JobService:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
             return await self._put(caller, old.id, spec, expect_version=if_match)
         if if_match:
-            raise VersionChanged("the job does not exist", hint="Leave out If-Match to create it.")
+            raise VersionChanged(
+                "the job does not exist", hint="Omit the If-Match header to create the job."
+            )
         spec = await self._patterns.read_job(caller, {"name": ref} | fields)
         if spec.name != ref:
-            message = f"is {spec.name!r}, but the address says {ref!r}"
+            message = f"is {spec.name!r} in the request body but {ref!r} in the URL"
             raise Invalid([FieldError("name", message)])
         return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
 
@@ -255,8 +257,11 @@ class JobService:
         job = find_job(agreed, caller, ref, "edit")
         old = agreed.job_version(job.id, version)
         if old is None:
-            hint = f"The last {VERSIONS_KEPT} are kept; see the list of versions."
-            raise NotFound(f"version {version} of {job.name!r} is not kept", hint=hint)
+            hint = (
+                f"Only the last {VERSIONS_KEPT} versions are retained. Check the job's version "
+                "history."
+            )
+            raise NotFound(f"version {version} of job {job.name!r} not found", hint=hint)
         seen = job_in_reach(agreed, caller, old).spec
         fields = spec_json(seen) | {"paused": job.spec.paused}
         spec = await self._patterns.read_job(caller, fields, seen)
@@ -312,7 +317,7 @@ class JobService:
         errors = list(environment_errors(environment or {}))
         on = agreed.nodes.get(node)
         if node and on is None:
-            errors.append(FieldError("node", f"no node is named {node[:128]!r}"))
+            errors.append(FieldError("node", f"node {node[:128]!r} not found"))
         elif on is not None and not matches(job.spec.target, on):
             errors.append(FieldError("node", f"{node!r} does not match the job's target"))
         if len(idempotency_key) > 128 or not idempotency_key.isprintable():
@@ -358,7 +363,9 @@ class JobService:
         """Read a time to come; without an offset it is on the clock of the job's zone."""
         at = utc_milliseconds(instant_in(text, job.spec.timezone, field="at"))
         if at <= self._state_client.now():
-            raise Invalid([FieldError("at", f"{text[:64]} is over; leave it out to run now")])
+            raise Invalid(
+                [FieldError("at", f"{text[:64]} is in the past; omit the time to run the job now")]
+            )
         return at
 
     async def _put(

@@ -10,7 +10,7 @@ from croncord.state.state import ClusterState
 
 
 class NodeBelow(View, frozen=True, kw_only=True):
-    """A node whose release does not know the newest level."""
+    """A node whose CronCord version does not support the newest cluster feature level."""
 
     name: str
     version: str
@@ -18,7 +18,11 @@ class NodeBelow(View, frozen=True, kw_only=True):
 
 
 class LevelView(View, frozen=True, kw_only=True):
-    """Which fields, commands and rules count in the cluster."""
+    """The cluster feature level, which determines the features that all nodes may use.
+
+    `agreed` is the current feature level. `newest` is the highest one that the responding node
+    supports.
+    """
 
     agreed: int
     newest: int

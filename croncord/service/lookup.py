@@ -54,12 +54,13 @@ def find_job(
     if not found:
         if missing_ok:
             return None
-        raise NotFound(f"no job is named {ref[:128]!r}", hint=_meant(state, caller, ref))
+        raise NotFound(f"job {ref[:128]!r} not found", hint=_meant(state, caller, ref))
     job = found[0]
     if found[-1] is not job:
         raise Conflict(
-            f"{ref!r} is the id of the job {job.name!r} and the name of another one",
-            hint=f"Say {job.name!r} for the first and the id {found[1].id} for the other.",
+            f"{ref!r} is ambiguous: it is the ID of job {job.name!r} and the name of another job",
+            hint=f"Use the name {job.name!r} for the first job, or the ID {found[1].id} for the "
+            "second.",
         )
     caller.require_job(act, job.spec.tags)
     return job
@@ -81,7 +82,7 @@ def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
     if old is None or old.name != spec.name:
         yield from look_alike_errors(spec.name)
         if _LIKE_AN_ID.fullmatch(spec.name):
-            yield FieldError("name", "looks like the id of a job; choose one that does not")
+            yield FieldError("name", "must not look like a job ID (16 hexadecimal digits)")
     for tag in spec.tags:
         if old is None or tag not in old.spec.tags:
             yield from look_alike_errors(tag, "tags")
@@ -132,7 +133,7 @@ def require_definition(state: ClusterState, caller: Caller, spec: JobSpec, old: 
     for name in spec.secrets:
         secret = state.secrets.get(name)
         if name not in known and secret is not None and not may_use_secret(caller, secret):
-            raise Invalid([FieldError("secrets", f"no secret is named {name!r}")])
+            raise Invalid([FieldError("secrets", f"secret {name!r} not found")])
     if not caller.is_limited:
         return
     kept = {entry.job for entry in old.spec.after} if old is not None else set()
@@ -143,7 +144,7 @@ def require_definition(state: ClusterState, caller: Caller, spec: JobSpec, old: 
             and entry.job != spec.name
             and (upstream is None or not sees(caller, upstream))
         ):
-            message = f"no job is named {entry.job!r} that you may see"
+            message = f"job {entry.job!r} does not exist, or you cannot access it"
             raise Invalid([FieldError("after", message)])
 
 
@@ -157,9 +158,9 @@ def require_variables(caller: Caller, job: Job, environment: Mapping[str, str]) 
     others -= {parameter.name for parameter in job.spec.parameters}
     if others and not caller.may_define(job.spec):
         raise Forbidden(
-            f"{caller.name} may start {job.name!r} and not edit it, so only variables that the job names "
-            f"can be set, and not {join_names(others)}",
-            hint="Name them in the job's `environment`, with the values that hold otherwise.",
+            f"cannot set {join_names(others)}: {caller.name} can run {job.name!r} but not edit "
+            "it, and so can set only the variables that the job defines",
+            hint="Add the variables to the job's `environment`, with default values.",
         )
 
 
@@ -173,4 +174,4 @@ def may_use_secret(caller: Caller, secret: Secret) -> bool:
 def _meant(state: ClusterState, caller: Caller, ref: str) -> str:
     names = [job.name for job in seen_jobs(state, caller)][:1000]
     close = difflib.get_close_matches(ref[:64], names, n=3)
-    return f"Did you mean {' or '.join(close)}?" if close else "See the list of jobs."
+    return f"Did you mean {' or '.join(close)}?" if close else "List jobs with `croncord job list`."

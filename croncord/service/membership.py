@@ -40,7 +40,7 @@ USES_MAX: Final = 100
 URLS_SHOWN: Final = 3
 REQUEST_WINDOW_SECONDS: Final = 300
 """How far off the clock of a machine that joins by the cluster secret may be."""
-_NEW_TOKEN = "Make a new one on a member: croncord cluster join-token"  # noqa: S105 - a hint
+_NEW_TOKEN = "Create a new join token on a cluster member: croncord cluster join-token"  # noqa: S105 - a hint
 _REMOVE_SECONDS: Final = 10.0
 _LOOK_SECONDS: Final = 0.05
 _ADDRESS_CHARACTERS_MAX = 300
@@ -48,7 +48,7 @@ _ANY_ADDRESS = {"0.0.0.0", "::"}  # noqa: S104 - refused here, not listened on
 
 
 class NewJoinToken(Value, frozen=True, kw_only=True):
-    """What a person says about a new join token."""
+    """Request to create a join token, which lets new nodes join the cluster."""
 
     expires_seconds: Annotated[int, msgspec.Meta(ge=1, le=EXPIRES_SECONDS_MAX)] = EXPIRES_SECONDS
     uses: Annotated[int, msgspec.Meta(ge=1, le=USES_MAX)] = 1
@@ -179,7 +179,8 @@ class MembershipService:
         except Conflict as refusal:
             raise Conflict(
                 refusal.message,
-                hint="Give the new machine another --name, or stop and remove the old one first.",
+                hint="Start the new node with a different --name, or stop and remove the old "
+                "node first.",
             ) from None
         if old is not None and old.draining:
             await self._state_client.propose(
@@ -207,8 +208,9 @@ class MembershipService:
             )
         if token is None and abs(opened.at_ms - milliseconds(now)) > REQUEST_WINDOW_SECONDS * 1000:
             raise Unauthenticated(
-                "the new machine's clock is too far from this node's",
-                hint="Set its clock, then start it again.",
+                "the new node's clock differs from the cluster's by more than "
+                f"{REQUEST_WINDOW_SECONDS} seconds",
+                hint="Correct the clock on the new node, then start the node again.",
             )
 
     def _check_role(self, opened: OpenedRequest) -> None:
@@ -218,8 +220,10 @@ class MembershipService:
         is_worker = opened.request.role == "worker"
         if role != "auto" and is_worker != (role == "worker"):
             raise Forbidden(
-                f"the join token is for a {role}",
-                hint="Start it without --role." if is_worker else "Start it with --role worker.",
+                f"the join token is only valid for the {role} role",
+                hint="Start the node without --role."
+                if is_worker
+                else "Start the node with --role worker.",
             )
 
     def _check(self, request: JoinRequest) -> None:
@@ -234,17 +238,18 @@ class MembershipService:
             errors.append(
                 FieldError(
                     "http",
-                    "this cluster requires TLS; make a certificate with `croncord cluster "
-                    f"init-tls {whose}` where its CA is, and start the node with --tls-cert and "
-                    "--tls-key",
+                    "this cluster requires TLS; create a certificate with `croncord cluster "
+                    f"init-tls {whose}` on the host that has the CA, then start the node with "
+                    "--tls-cert and --tls-key",
                 )
             )
         state = self._state_client.state
         if request.level < state.level:
             raise Forbidden(
-                f"{request.name} runs CronCord {request.version}, and all nodes of this cluster "
-                f"know level {state.level}, which that release does not",
-                hint=f"Install CronCord {__version__} on {request.name}, and start it again.",
+                f"{request.name} runs CronCord {request.version}, which does not support cluster "
+                f"feature level {state.level}",
+                hint=f"Install CronCord {__version__} on {request.name}, then start the node "
+                "again.",
             )
         others = [state.nodes[name] for name in members_of(state) if name != request.name]
         if not errors and not is_worker:
@@ -254,20 +259,22 @@ class MembershipService:
         status = self._state_client.replica.status()
         if request.name in status.members and request.name not in state.nodes:
             raise Conflict(
-                f"{request.name} is still being removed", hint="Start it again in a few seconds."
+                f"{request.name} is still being removed",
+                hint="Start the node again in a few seconds.",
             )
         taken = next((n.name for n in others if n.raft == request.raft and not is_worker), None)
         if taken is not None:
             raise Conflict(
-                f"{taken} has the address {request.raft} already",
-                hint=f"Give the new node another --raft, or remove {taken} first.",
+                f"the Raft address {request.raft} is already used by {taken}",
+                hint=f"Start the new node with a different --raft address, or remove {taken} "
+                "first.",
             )
 
     def _inviting(self) -> Invitations:
         if self._invitations is None:
             raise Forbidden(
-                "this node has no cluster secret, so nobody can join it",
-                hint="Start it with --secret-file.",
+                "this node has no cluster secret, so other nodes cannot join it",
+                hint="Start this node with --secret-file.",
             )
         return self._invitations
 
@@ -283,7 +290,9 @@ class MembershipService:
         agreed = await self._state_client.read()
         replica = self._state_client.replica
         if name not in agreed.nodes and name not in replica.status().members:
-            raise NotFound(f"no node is named {name[:128]!r}", hint="See the list of nodes.")
+            raise NotFound(
+                f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
+            )
         self._check_majority_without(name)
         if name in agreed.nodes:
             await self._state_client.propose(
@@ -294,8 +303,9 @@ class MembershipService:
         while name in replica.status().members and not replica.status().is_expelled:
             if clock.monotonic() > give_up_at:
                 raise NotReady(
-                    f"{name} is removed, and still counts as a voter",
-                    hint="That ends as soon as a majority of the other nodes answers.",
+                    f"{name} was removed but still counts as a voter",
+                    hint="The removal completes as soon as a quorum of the remaining voters is "
+                    "reachable.",
                 )
             await asyncio.sleep(_LOOK_SECONDS)
 
@@ -329,16 +339,16 @@ class MembershipService:
             return
         if not rest:
             raise Conflict(
-                f"{name} is the only node that votes",
-                hint="Let another machine join first: croncord cluster join-token",
+                f"{name} is the only voter in the cluster",
+                hint="Add another node first: croncord cluster join-token",
             )
         answering = [member for member in rest if member not in nodes or nodes[member].up]
         if 2 * len(answering) <= len(rest):
             silent = ", ".join(sorted(set(rest) - set(answering)))
             raise Conflict(
-                f"without {name}, {len(answering)} of {len(rest)} voters answer, "
-                "which is no majority",
-                hint=f"Start {silent} again, or remove that first.",
+                f"removing {name} would lose quorum: only {len(answering)} of the {len(rest)} "
+                "remaining voters would be reachable",
+                hint=f"First restart or remove the unreachable voters: {silent}.",
             )
 
 
@@ -346,10 +356,12 @@ def _address_errors(request: JoinRequest) -> Iterable[FieldError]:
     for field, text in (("http", request.http), ("raft", request.raft)):
         host = _host(field, text)
         if len(text) > _ADDRESS_CHARACTERS_MAX or not host:
-            yield FieldError(field, f"{text[:80]!r} is no address")
+            yield FieldError(field, f"{text[:80]!r} is not a valid address")
         elif host in _ANY_ADDRESS:
             yield FieldError(
-                field, f"{text} is no address others can call; add --advertise-{field}"
+                field,
+                f"other nodes cannot connect to the wildcard address {text}; set "
+                f"--advertise-{field}",
             )
 
 
@@ -371,15 +383,15 @@ def _reach_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldErr
             if mine and not theirs:
                 yield FieldError(
                     field,
-                    f"{getattr(request, field)} cannot be reached from {node.name}; start the new "
-                    f"node with --{field} and an address of its machine",
+                    f"{getattr(request, field)} is not reachable from {node.name}; start the new "
+                    f"node with --{field} set to a network address of its host",
                 )
                 break
             if theirs and not mine:
                 yield FieldError(
                     field,
-                    f"{node.name} listens on {getattr(node, field)}, which only its own machine "
-                    f"can reach; start it with --{field} and an address that others can reach",
+                    f"{node.name} listens on the loopback address {getattr(node, field)}; restart "
+                    f"{node.name} with --{field} set to an address that other hosts can reach",
                 )
                 break
 

@@ -53,36 +53,56 @@ class MetricsService:
             1,
             {"version": __version__, "node": self._name},
         )
-        yield gauge("croncord_is_leader", "1 if this node leads", status.leader == self._name)
-        yield gauge("croncord_has_leader", "1 if a leader is known", freshness["has_leader"])
         yield gauge(
-            "croncord_stale_seconds", "Since a leader was heard", freshness["stale_seconds"]
+            "croncord_is_leader", "1 if this node is the leader", status.leader == self._name
+        )
+        yield gauge(
+            "croncord_has_leader",
+            "1 if this node knows of a current leader",
+            freshness["has_leader"],
+        )
+        yield gauge(
+            "croncord_stale_seconds",
+            "Seconds since this node last heard from a leader",
+            freshness["stale_seconds"],
         )
         yield gauge("croncord_term", "Raft term", status.term)
         yield gauge(
-            "croncord_commit_index", "Newest command known to be agreed", status.commit_index
+            "croncord_commit_index",
+            "Index of the latest Raft log entry that this node knows to be committed",
+            status.commit_index,
         )
-        yield gauge("croncord_applied_index", "Newest command applied here", status.applied_index)
+        yield gauge(
+            "croncord_applied_index",
+            "Index of the latest Raft log entry applied on this node",
+            status.applied_index,
+        )
         yield gauge(
             "croncord_apply_lag_entries",
-            "Commands that are agreed and not applied here yet",
+            "Number of committed Raft log entries not yet applied on this node",
             max(0, status.commit_index - status.applied_index),
         )
         level = level_view(self._state_client.state)
-        yield gauge("croncord_level", "The level that the cluster has agreed on", level.agreed)
+        yield gauge("croncord_level", "Current cluster feature level", level.agreed)
         yield gauge(
-            "croncord_level_newest", "The newest level that this node's release knows", level.newest
+            "croncord_level_newest",
+            "Highest cluster feature level that this node supports",
+            level.newest,
         )
         yield gauges(
             "croncord_level_waits_for",
-            "1 for each node whose release does not know the newest level",
+            "1 for each node that must be upgraded before the cluster feature level can increase",
             [({"name": node.name}, 1) for node in level.nodes_below],
         )
-        yield gauge("croncord_voters", "Nodes that vote", len(voters))
-        yield gauge("croncord_voters_reachable", "Of them, connected to this node", reached)
+        yield gauge("croncord_voters", "Number of voters in the cluster", len(voters))
+        yield gauge(
+            "croncord_voters_reachable",
+            "Number of voters reachable from this node, including itself if it is a voter",
+            reached,
+        )
         yield gauge(
             "croncord_voters_spare",
-            "How many more of the reachable voters may fail before there is no majority",
+            "Number of reachable voters that can fail without loss of quorum",
             reached - (len(voters) // 2 + 1),
         )
 
@@ -94,21 +114,25 @@ class MetricsService:
         next_due, lag = state.next_due(), 0.0
         if next_due is not None:
             lag = max(0.0, (self._state_client.now() - next_due).total_seconds())
-        yield gauge("croncord_paused", "1 if the cluster launches nothing", state.paused)
-        yield gauge("croncord_jobs", "Jobs", len(state.jobs if in_reach is None else in_reach))
+        yield gauge(
+            "croncord_paused", "1 if the cluster is paused and starts no runs", state.paused
+        )
+        yield gauge(
+            "croncord_jobs", "Number of jobs", len(state.jobs if in_reach is None else in_reach)
+        )
         yield gauges(
             "croncord_open_runs",
-            "Runs that have not ended",
+            "Number of active (queued or running) runs, by state",
             [({"state": str(each)}, open_runs[each]) for each in sorted(OPEN_STATES)],
         )
         yield gauge(
             "croncord_notifications_pending",
-            "Notices that no channel has taken yet",
+            "Number of notifications waiting for delivery",
             sum(in_reach is None or it.notice.job_id in in_reach for it in deliveries),
         )
         yield gauge(
             "croncord_scheduling_lag_seconds",
-            "How long ago the oldest tick was due about which nothing is decided yet",
+            "Seconds by which the oldest unprocessed scheduled run is overdue",
             lag,
         )
 
@@ -116,10 +140,10 @@ class MetricsService:
 def _health(health: Health) -> Iterator[Family]:
     found = Counter({it.check: 0 for it in health.checks})
     found.update(it.check for it in health.troubles)
-    yield gauge("croncord_healthy", "1 if all is well with the cluster", health.verdict == "ok")
+    yield gauge("croncord_healthy", "1 if all cluster health checks pass", health.verdict == "ok")
     yield gauges(
         "croncord_checks_failed",
-        "What wants attention, by what was looked at; `croncord doctor` says it in words",
+        "Number of problems found, by health check; run `croncord doctor` for details",
         [({"check": check}, count) for check, count in found.items()],
     )
 
@@ -128,17 +152,17 @@ def _machines(nodes: list[NodeView]) -> Iterator[Family]:
     names = [(node, {"name": node.name}) for node in nodes]
     yield gauges(
         "croncord_node_up",
-        "1 if the node is heard",
+        "1 if the node is up or draining",
         [(name, node.state in {"up", "draining"}) for node, name in names],
     )
     yield gauges(
         "croncord_node_draining",
-        "1 if the node is to get no new runs",
+        "1 if the node is draining and accepts no new runs",
         [(name, node.state == "draining") for node, name in names],
     )
     yield gauges(
         "croncord_node_clock_offset_seconds",
-        "The node's clock minus the leader's",
+        "Offset of the node's clock from the leader's clock; positive if the node is ahead",
         [
             (name, None if node.clock_offset_ms is None else node.clock_offset_ms / 1000)
             for node, name in names
@@ -146,7 +170,7 @@ def _machines(nodes: list[NodeView]) -> Iterator[Family]:
     )
     yield gauges(
         "croncord_node_disk_free_bytes",
-        "Room on the disk of the node's data directory",
+        "Free space on the disk that holds the node's data directory",
         [
             (name, None if node.disk is None else node.disk.total_bytes - node.disk.used_bytes)
             for node, name in names
@@ -154,11 +178,11 @@ def _machines(nodes: list[NodeView]) -> Iterator[Family]:
     )
     yield gauges(
         "croncord_node_disk_size_bytes",
-        "Size of that disk",
+        "Total size of the disk that holds the node's data directory",
         [(name, None if node.disk is None else node.disk.total_bytes) for node, name in names],
     )
     yield gauges(
         "croncord_node_running_runs",
-        "Runs that the node has running",
+        "Number of runs currently running on the node",
         [(name, node.running_runs) for node, name in names],
     )

@@ -31,16 +31,21 @@ def next_json(state: ClusterState, job: Job) -> Json:
     where = placement(state, job.spec)
     due, asked = OpenTicks().next(state, job), asked_for(state, job)
     if asked is not None and (due is None or asked <= due):
-        due, text = asked, f"Somebody asked for a run at {when(asked)}."
+        due, text = asked, f"A manual run is scheduled for {when(asked)}."
     elif due is None:
-        text = "No run will start by itself."
+        text = "No run is scheduled."
         if job.next_due is not None and not job.spec.paused:
-            text = "No run will start by itself: its calendars let none of the next ticks run."
+            text = "No run is scheduled: the job's calendars block all upcoming scheduled times."
     else:
         target = job.spec.target
-        place = "each of" if target.every_node else f"one of (target.strategy {target.strategy})"
-        on = f"on {place} {', '.join(where.available)}" if where.available else "nowhere yet"
-        text = f"The next tick is {when(due)}, {on}; {where.text}."
+        names = ", ".join(where.available)
+        if not where.available:
+            on = "but no node is available"
+        elif target.every_node:
+            on = f"on each of {names}"
+        else:
+            on = f"on one of {names} (target.strategy {target.strategy})"
+        text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
     view: Json = write_fields(NextView(at=iso(due), placement=where, text=text))
     return view
 
@@ -55,12 +60,14 @@ def standing(
     node_reports: Sequence[NodeReport] = (),
 ) -> list[Step]:
     """Say what keeps the job from running now, or that it runs."""
-    told = [] if leader else [_plain("No leader has a majority, so nothing is launched.")]
+    told = (
+        [] if leader else [_plain("The cluster has no leader with quorum, so no runs can start.")]
+    )
     told += _rules(state, job)
     runs = sorted(open_runs, key=lambda run: run.id)
     told += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_TOLD]]
     if len(runs) > _RUNS_TOLD:
-        told.append(_plain(f"{len(runs) - _RUNS_TOLD} more runs wait."))
+        told.append(_plain(f"Active runs not shown: {len(runs) - _RUNS_TOLD}."))
     if not told:
         told.append(_idle(job, now))
     return told
@@ -69,15 +76,15 @@ def standing(
 def _rules(state: ClusterState, job: Job) -> Iterator[Step]:
     if job.spec.paused:
         by = f" by {actor(job.paused_by)}" if job.paused_by else ""
-        text = f"The job is paused{by}"
+        text = f"The job has been paused{by}"
         if job.paused_by == "cluster":
-            text = f"The cluster paused the job after {job.failures} failures in a row"
+            text = f"The job failed {job.failures} times in a row and has been paused automatically"
         since = f" since {when(job.paused_at)}" if job.paused_at else ""
         yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
     if state.paused:
         yield _plain("The cluster is paused.", "cluster pause")
     elif not placement(state, job.spec).available:
-        yield _plain(f"No node can take it: {placement(state, job.spec).text}.", "target")
+        yield _plain(f"No node can run the job: {placement(state, job.spec).text}.", "target")
 
 
 def _run(
@@ -99,18 +106,26 @@ def _idle(job: Job, now: datetime) -> Step:
     due = job.next_due
     if due is not None and due > now:
         wait = span(round((due - now).total_seconds()))
-        text = f"Nothing is due now: the next tick is {when(due)}, in {wait}."
+        text = f"No run is due now. The next scheduled time is {when(due)}, in {wait}."
         return Step(at=due, text=text, rule="schedule")
     if due is not None:
-        return Step(at=due, text=f"The tick of {when(due)} is being decided.", rule="schedule")
+        return Step(
+            at=due,
+            text=f"The leader is processing the run scheduled for {when(due)}.",
+            rule="schedule",
+        )
     if job.spec.after:
         names = ", ".join(dict.fromkeys(dependency.job for dependency in job.spec.after))
         if job.spec.after_mode == "all":
-            return _plain(f"It runs when {names} have all ended in a flow.", "after")
-        return _plain(f"It runs when a run of {names} ends.", "after")
+            return _plain(
+                f"The job runs after all of its upstream jobs ({names}) have finished in the same "
+                "workflow.",
+                "after",
+            )
+        return _plain(f"The job runs after an upstream job ({names}) finishes.", "after")
     if job.spec.schedule == ("@manual",):
-        return _plain("The job has no schedule: it runs when somebody asks for it.", "schedule")
-    return _plain("The schedule is over: nothing is due any more.", "schedule")
+        return _plain("The job has no schedule. It runs only when started manually.", "schedule")
+    return _plain("The schedule has no future run times.", "schedule")
 
 
 def _plain(text: str, rule: str | None = None) -> Step:

@@ -24,14 +24,17 @@ SILENT_SECONDS = 5.0
 
 
 class Space(View, frozen=True, kw_only=True):
-    """How much of a memory or disk is used."""
+    """Used and total bytes of memory or disk space."""
 
     used_bytes: int
     total_bytes: int
 
 
 class NodeView(View, frozen=True, kw_only=True):
-    """A machine, as agreed and as last heard of. What was never heard is null."""
+    """A node's configuration, status and latest resource usage.
+
+    Values that the node has never reported are null.
+    """
 
     name: str
     state: str
@@ -78,7 +81,10 @@ class NodeView(View, frozen=True, kw_only=True):
 
 
 class Elsewhere(View, frozen=True, kw_only=True):
-    """A leader that others hear and the node that answers does not: it alone is cut off."""
+    """Present when the responding node cannot reach a leader but another node can.
+
+    `node` is that other node, and `leader` is the leader it reports.
+    """
 
     node: str
     """Who says so."""
@@ -159,7 +165,7 @@ class NodeWatch:
             return unreached.reason
         if seen is not None:
             return f"has not reported for {seen.age_seconds:.0f} s"
-        return None if node.up or node.joining else "does not report to the leader"
+        return None if node.up or node.joining else "is not reporting to the leader"
 
     def _view(
         self, node: Node, seen: NodeReport | None, status: ReplicaStatus, problem: str | None

@@ -236,7 +236,7 @@ class NotificationService:
 
     def _seal(self, name: str, value: str) -> tuple[bytes, str]:
         if self._vault is None:
-            raise NotReady("this node has no key to seal secrets with")
+            raise NotReady("this node has no encryption key, so it cannot store secrets")
         return self._vault.seal(name, value), self._vault.key_id
 
     def _channel(self, caller: Caller, channel: Channel) -> Json:
@@ -271,10 +271,13 @@ def _check_name(name: str) -> None:
     try:
         msgspec.convert({"name": name}, _Named)
     except msgspec.ValidationError:
-        message = "must be letters, digits and `._-`, at most 64, beginning with a letter or digit"
+        message = (
+            "must be at most 64 letters, digits or `._-` characters, and must start with a "
+            "letter or digit"
+        )
         raise Invalid([FieldError("name", message)]) from None
     if name.endswith("\n"):  # which `$` lets pass
-        raise Invalid([FieldError("name", "must not end in a line end")])
+        raise Invalid([FieldError("name", "must not end with a newline")])
 
 
 def _secret_of(body: ChannelBody) -> str:
@@ -293,21 +296,26 @@ def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
         "body": body.body,
     }
     wrong = [
-        FieldError(field, f"is not for a channel of kind {body.kind}")
+        FieldError(field, f"is not supported for {body.kind} channels")
         for field, value in given.items()
         if value and field not in (*kind.needs, *kind.takes)
     ]
     wrong += [
-        FieldError(field, f"is needed for a channel of kind {body.kind}: {kind.get}")
+        FieldError(field, f"is required for {body.kind} channels: {kind.get}")
         for field in kind.needs
         if not given[field] and not (is_kept and field in ("url", "key"))
     ]
     if body.url and (message := wrong_url(body.url)):
         wrong.append(FieldError("url", message))
     elif body.url and body.kind == "ntfy" and not urlsplit(body.url).path.strip("/"):
-        wrong.append(FieldError("url", "must end in a topic, such as https://ntfy.sh/backups"))
+        wrong.append(FieldError("url", "must end with a topic, such as https://ntfy.sh/backups"))
     if not body.key.isascii() or not body.key.isprintable() or " " in body.key:
-        wrong.append(FieldError("key", "must be one word of ASCII, as the service shows it"))
+        wrong.append(
+            FieldError(
+                "key",
+                "must be printable ASCII without spaces; copy the key exactly as the service shows it",
+            )
+        )
     if body.body and (message := wrong_body(body.body)):
         wrong.append(FieldError("body", message))
     return wrong
@@ -323,7 +331,7 @@ def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
 
 
 def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
-    message = "needs a tag, or how the names of its jobs begin, and a channel"
+    message = "must have a tag or a job name prefix, and at least one channel"
     return [
         FieldError(f"routes[{number}]", message)
         for number, route in enumerate(body.routes or ())
@@ -334,11 +342,11 @@ def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
 def _report_errors(report: ReportPlan, channels: Mapping[str, Channel]) -> Iterator[FieldError]:
     for name in report.channels:
         if name in channels and channels[name].kind != "email":
-            yield FieldError("report.channels", f"{name} is no channel of kind email")
+            yield FieldError("report.channels", f"{name} is not an email channel")
     try:
         zone_info(report.timezone)
     except ScheduleError:
-        yield FieldError("report.timezone", "is no time zone such as Europe/Berlin")
+        yield FieldError("report.timezone", "must be a time zone name such as Europe/Berlin")
 
 
 def _smtp_errors(body: SmtpBody, old: Smtp) -> list[FieldError]:
@@ -346,23 +354,24 @@ def _smtp_errors(body: SmtpBody, old: Smtp) -> list[FieldError]:
     if not body.host:
         return wrong
     if not body.host.isprintable() or any(c.isspace() or c in "/@" for c in body.host):
-        wrong.append(FieldError("smtp.host", "must be the name or address of a host"))
+        wrong.append(FieldError("smtp.host", "must be a hostname or IP address"))
     elif body.host.count(":") == 1:
-        wrong.append(
-            FieldError("smtp.host", "must be the host alone; its port goes into smtp.port")
-        )
+        wrong.append(FieldError("smtp.host", "must not include a port; set the port in smtp.port"))
     try:
         msgspec.convert({"sender": body.sender}, _Sender)
     except msgspec.ValidationError:
-        message = "must be a mail address such as cron@example.com"
+        message = "must be an email address such as cron@example.com"
         wrong.append(FieldError("smtp.sender", message))
     if body.username and body.security == "none":
-        message = "must be starttls or tls, or the password would be sent in the clear"
+        message = (
+            "must be starttls or tls when a username is set, so that the password is not sent "
+            "unencrypted"
+        )
         wrong.append(FieldError("smtp.security", message))
     if body.username and body.password is None and not old.sealed:
-        wrong.append(FieldError("smtp.password", "is needed with a user name"))
+        wrong.append(FieldError("smtp.password", "is required when a username is set"))
     elif body.username and body.password is None and body.host != old.host:
-        message = "has to be given again for another host"
+        message = "must be entered again when the host changes"
         wrong.append(FieldError("smtp.password", message))
     return wrong
 

@@ -26,9 +26,10 @@ Url = Annotated[str, msgspec.Meta(max_length=URL_CHARACTERS_MAX)]
 
 
 class ChannelBody(Value, frozen=True, kw_only=True):
-    """Where notices go. Which fields a channel needs depends on its `kind`.
+    """Request to create or replace a notification channel.
 
-    Address and key are set together and never shown again; left out, both stay as they are.
+    The required fields depend on `kind`. `url` and `key` are write-only and are set together. Omit
+    both to keep the stored values.
     """
 
     kind: ChannelKind
@@ -47,7 +48,7 @@ class ChannelBody(Value, frozen=True, kw_only=True):
 
 
 class ChannelView(View, frozen=True, kw_only=True):
-    """A channel, without what is secret about it."""
+    """A notification channel. Its secret URL and key are not included."""
 
     name: str
     kind: str
@@ -71,7 +72,10 @@ class ChannelView(View, frozen=True, kw_only=True):
 
 
 class SmtpBody(Value, frozen=True, kw_only=True):
-    """The server that takes mail."""
+    """SMTP server settings for email notifications.
+
+    `password` is write-only. Set it to null to keep the stored password.
+    """
 
     host: Annotated[str, msgspec.Meta(max_length=253)] = ""
     """Empty: no mail."""
@@ -84,7 +88,11 @@ class SmtpBody(Value, frozen=True, kw_only=True):
 
 
 class HeartbeatBody(Value, frozen=True, kw_only=True):
-    """An address that the leader calls for ever, so that somebody outside notices when it stops."""
+    """The cluster heartbeat (dead man's switch).
+
+    The leader pings `url` regularly, so that an external monitor can alert you when the pings stop.
+    A null `url` keeps the stored URL, and an empty `url` disables the heartbeat.
+    """
 
     url: Url | None = None
     """Never shown again; null leaves it as it is, empty ends it."""
@@ -92,7 +100,10 @@ class HeartbeatBody(Value, frozen=True, kw_only=True):
 
 
 class NotifySettingsBody(Value, frozen=True, kw_only=True):
-    """What holds for all jobs that say nothing else, and for the cluster itself."""
+    """Cluster-wide notification settings.
+
+    They apply to cluster alerts and to jobs that do not override them.
+    """
 
     on: Kinds = USUAL_KINDS
     channels: Channels = ()
@@ -110,7 +121,7 @@ class NotifySettingsBody(Value, frozen=True, kw_only=True):
 
 
 class SmtpView(View, frozen=True, kw_only=True):
-    """The server that takes mail, without the password."""
+    """SMTP server settings, without the password."""
 
     host: str
     port: int
@@ -121,7 +132,10 @@ class SmtpView(View, frozen=True, kw_only=True):
 
 
 class HeartbeatView(View, frozen=True, kw_only=True):
-    """The heartbeat, without the path of its address."""
+    """Cluster heartbeat settings.
+
+    `shown` is the URL without its path, or empty if the heartbeat is disabled.
+    """
 
     shown: str
     """Empty: there is none."""
@@ -129,7 +143,7 @@ class HeartbeatView(View, frozen=True, kw_only=True):
 
 
 class NotifySettingsView(View, frozen=True, kw_only=True):
-    """The cluster's own settings for notifications."""
+    """Cluster-wide notification settings."""
 
     on: list[str]
     channels: list[str]
@@ -146,7 +160,7 @@ class NotifySettingsView(View, frozen=True, kw_only=True):
 
 
 class DeliveryAttemptView(View, frozen=True, kw_only=True):
-    """One time that a node tried to hand a notice over."""
+    """One attempt to deliver a notification. `error` is empty if the attempt succeeded."""
 
     at: Time
     by: str
@@ -157,7 +171,7 @@ class DeliveryAttemptView(View, frozen=True, kw_only=True):
 
 
 class NotificationView(View, frozen=True, kw_only=True):
-    """A notice on its way to a channel, or how it ended."""
+    """A notification to one channel and its delivery status: `pending`, `delivered` or `dropped`."""
 
     id: str
     """Goes with the notice; the same when it is sent a second time."""
@@ -209,7 +223,10 @@ def _hint(channel: Channel) -> str:
     service = service_at(channel.shown) if channel.kind == "webhook" and not channel.body else None
     if service is None:
         return ""
-    return f"the address belongs to {KINDS[service].title}: the kind {service} speaks its form"
+    return (
+        f"this URL belongs to {KINDS[service].title}; use the channel kind {service} to send "
+        "messages in that service's format"
+    )
 
 
 def notification_view(delivery: Delivery, text: str) -> NotificationView:

@@ -31,7 +31,7 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
 def check_limit(limit: int) -> None:
     """Raise Invalid unless the limit is one a page may have."""
     if not 1 <= limit <= LIMIT_MAX:
-        raise Invalid([FieldError("limit", f"must be a whole number from 1 to {LIMIT_MAX}")])
+        raise Invalid([FieldError("limit", f"must be an integer from 1 to {LIMIT_MAX}")])
 
 
 def page(
@@ -107,4 +107,6 @@ def _decode(cursor: str) -> Position:
 
 def bad_cursor() -> Invalid:
     """Return the error for a cursor that another list gave, or none."""
-    return Invalid([FieldError("cursor", "is not one that this list gave; begin without a cursor")])
+    return Invalid(
+        [FieldError("cursor", "is not a valid cursor for this list; omit it to get the first page")]
+    )

@@ -21,7 +21,7 @@ from croncord.service.slots import Slots
 PROCESSES_MAX: Final = 2
 _PATIENCE_SECONDS: Final = 30.0
 _REMEMBERED_MAX: Final = 1000
-_TOO_SLOW: Final = "takes too long to compile; write a simpler pattern"
+_TOO_SLOW: Final = "takes too long to compile; use a simpler pattern"
 _WORKER: Final = str(Path(__file__).with_name("pattern_worker.py"))
 
 
@@ -71,7 +71,10 @@ class PatternChecker:
         answers = await self._run(caller, [("match", it.pattern, value) for it, value in asked])
         if len(answers) < len(asked):
             slow = asked[len(answers)][0].name
-            message = f"the pattern takes too long with this value of {slow}: write a simpler one"
+            message = (
+                f"matching the value of {slow} against its pattern takes too long; use a simpler "
+                "pattern"
+            )
             return [FieldError("parameters", message)]
         return [
             FieldError(f"parameters.{it.name}", f"does not match the pattern {it.pattern}")

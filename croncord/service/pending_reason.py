@@ -32,31 +32,31 @@ def waits_for(
     Its instant, its node's claim, its turn, its locks, a node.
     """
     if leader is None:
-        return _told(run, "waits for a leader with a majority")
+        return _told(run, "is waiting for the cluster to have a leader with quorum")
     if run.awaits_approval:
-        return _told(run, f"waits for {approver(run)} to approve it", rule="approver")
+        return _told(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.node is not None:
-        text = f"waits for {run.node} to start it at {when(run.due_at)}"
+        text = f"is waiting for {run.node} to start it at {when(run.due_at)}"
         return held_up(state, run) or _told(run, text, node=run.node)
     if run.is_later:
-        return _told(run, f"waits until {when(run.due_at)}{_then(state, run)}")
+        return _told(run, f"is queued until {when(run.due_at)}{_then(state, run)}")
     if run.due_at > now:
         rule = "misfire.per_minute" if run.trigger is Trigger.CATCH_UP else "jitter_seconds"
         rule = "retries" if run.attempts else rule
-        return _told(run, f"waits until {when(run.due_at)}", rule=rule)
+        return _told(run, f"is queued until {when(run.due_at)}", rule=rule)
     found = held_up(state, run) or _node(state, run, leader, node_reports)
-    return found or _told(run, "waits for the leader to give it to a node")
+    return found or _told(run, "is waiting for the leader to assign it to a node")
 
 
 def _then(state: ClusterState, run: Run) -> str:
     """Say what a run that waits for its time will find then, as things stand."""
     job = state.jobs.get(run.job_id)
     if state.paused:
-        return "; it is skipped if the cluster is paused then"
+        return ". It will be skipped if the cluster is still paused then"
     if job is not None and is_paused_since(job, run):
-        return "; it is skipped if the job is paused then"
+        return ". It will be skipped if the job is still paused then"
     if job is not None and (closed := closed_by(state.calendars_of(job), run.due_at)):
-        return f", also though the calendar {closed} closes that time"
+        return f". It will start even though calendar {closed} blocks that time"
     return ""
 
 
@@ -68,7 +68,7 @@ def held_up(state: ClusterState, run: Run) -> Step | None:
 
 def _lock(state: ClusterState, run: Run) -> Step | None:
     blocker = state.lock_blocker(run.id, run.locks)
-    return _told(run, f"waits: {blocker}", rule="locks") if blocker else None
+    return _told(run, f"is waiting: {blocker}", rule="locks") if blocker else None
 
 
 def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
@@ -78,8 +78,12 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         in_hand = sum(other.backfill == run.backfill and other.is_active for other in runs)
         if in_hand < run.max_parallel:
             return None
-        of = f"{in_hand} of {run.max_parallel} runs"
-        return _told(run, f"waits: backfill {run.backfill} has {of} in hand", rule="max_parallel")
+        of = f"{in_hand} of {run.max_parallel} allowed runs"
+        return _told(
+            run,
+            f"is waiting: backfill {run.backfill} already has {of} in progress",
+            rule="max_parallel",
+        )
     if job.spec.overlap == "allow":
         return None
     ahead = [other for other in overlapping_runs(state, job, run.id, run.target) if other.is_active]
@@ -87,7 +91,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         return None
     first = min(ahead, key=lambda other: other.id)
     does = "is running" if first.state is RunState.RUNNING else "is about to start"
-    text = f"waits for its turn: run {first.id} {does} on {first.node}"
+    text = f"is waiting for another run of the job to finish: run {first.id} {does} on {first.node}"
     return _told(run, text, rule=f"overlap {job.spec.overlap}")
 
 
@@ -134,15 +138,15 @@ def _node(
     }
     if reason is Reason.NO_CAPACITY and pressed:
         told = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
-        return _told(run, f"waits for room: {told}")
-    return _told(run, f"waits: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
+        return _told(run, f"is waiting for a node with free resources: {told}")
+    return _told(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
 
 
 def _told(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:
     what = f"Attempt {run.attempt} of run {run.id}" if run.attempts else f"Run {run.id}"
     caller = {
-        Trigger.MANUAL: ", asked for by hand,",
-        Trigger.BACKFILL: ", of a backfill,",
-        Trigger.AFTER: f", after {f'run {run.upstream}' if run.upstream else 'a run of another job'},",
+        Trigger.MANUAL: " (started manually)",
+        Trigger.BACKFILL: " (part of a backfill)",
+        Trigger.AFTER: f" (triggered by {f'run {run.upstream}' if run.upstream else 'an upstream job'})",
     }.get(run.trigger, "")
     return Step(at=run.due_at, text=f"{what}{caller} {text}.", node=node, rule=rule)

@@ -35,7 +35,7 @@ _TOKEN_MARK = "croncord_"  # noqa: S105  # what tokens begin with, so that scann
 
 
 class NewToken(Value, frozen=True, kw_only=True):
-    """What a person says about a new token."""
+    """Request to create an API token."""
 
     name: Label
     role: Role | None = None
@@ -46,7 +46,7 @@ class NewToken(Value, frozen=True, kw_only=True):
 
 
 class NewUser(Value, frozen=True, kw_only=True):
-    """What a person says about a new user."""
+    """Request to create a user who signs in with a password."""
 
     name: Name
     role: Role | None = None
@@ -56,9 +56,10 @@ class NewUser(Value, frozen=True, kw_only=True):
 
 
 class UserChange(Value, frozen=True, kw_only=True):
-    """What changes about a user; what is left out stays. Grants are replaced as a whole.
+    """Changes to a user.
 
-    With a role an empty list of grants ends the limits: that role is for all jobs then.
+    Omitted fields are not changed. `grants` replaces the whole list of grants. To apply a role to
+    all jobs, send `role` together with an empty `grants` list.
     """
 
     role: Role | None = None
@@ -89,7 +90,7 @@ class PeopleService:
 
         def command(at: datetime) -> PutToken:
             if wanted.expires_at is not None and wanted.expires_at <= at:
-                raise Invalid([FieldError("expires_at", "lies in the past")])
+                raise Invalid([FieldError("expires_at", "must be in the future")])
             token = Token(
                 id=token_id,
                 name=self._free_name(wanted.name),
@@ -167,11 +168,15 @@ class PeopleService:
         digest = None if change.password is None else await hash_password(change.password)
         user = (await self._state_client.read()).users.get(name)
         if user is None:
-            raise NotFound(f"no user is named {name[:128]!r}", hint="See the list of users.")
+            raise NotFound(
+                f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
+            )
         if user.account is not None:
             raise Conflict(
-                f"{name} signs in with {user.account.issuer}, which says what they may",
-                hint="Change their groups there; it holds from their next sign-in on.",
+                f"cannot change {name}: the user's access is managed by the identity provider "
+                f"{user.account.issuer}",
+                hint="Change the user's groups in the identity provider. The change applies at "
+                "their next sign-in.",
             )
         _refuse_empty_tags(fields, change.grants, has=user.grants)
         grants = user.grants or None if change.grants is None else change.grants
@@ -247,15 +252,18 @@ def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "vi
     if not grants:
         if role is None:
             message = (
-                "is empty, so it reaches no job; leave it out, or say with `role` what all jobs get"
+                "an empty list grants access to no jobs; omit it, or set `role` to grant a role "
+                "for all jobs"
             )
             raise Invalid([FieldError("grants", message)])
         return role
     if any(it.role == "viewer" and (it.run_as or it.run_on) for it in grants):
-        message = "a viewer runs nothing: `run_as` and `run_on` are for operators"
+        message = (
+            "`run_as` and `run_on` apply only to operator grants, because a viewer cannot run jobs"
+        )
         raise Invalid([FieldError("grants", message)])
     if role not in (None, "viewer"):
-        message = "must be left out beside grants: they say what may be done to which jobs"
+        message = "must be omitted when grants are set, because each grant has its own role"
         raise Invalid([FieldError("role", message)])
     return "viewer"
 
@@ -267,7 +275,7 @@ def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) ->
     """
     for said, grant in zip(fields.get("grants") or (), grants or (), strict=True):
         if "tags" in said and not grant.tags and grant not in has:
-            message = "is empty, so it reaches no job; leave it out for all jobs"
+            message = "an empty list matches no jobs; omit it to match all jobs"
             raise Invalid([FieldError("grants.tags", message)])
 
 
@@ -293,7 +301,7 @@ def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
     wrong = [scope for scope in scopes if not has[scope]]
     if wrong:
         needed = "admin" if wrong[0] == "admin" else "operator"
-        raise Invalid([FieldError("scopes", f"{wrong[0]} needs the role {needed}")])
+        raise Invalid([FieldError("scopes", f"the {wrong[0]} scope requires the {needed} role")])
 
 
 def _prefix(secret: str) -> str:

@@ -23,9 +23,9 @@ def placement(state: ClusterState, spec: JobSpec) -> PlacementView:
     ]
     total = len(state.nodes)
     text = f"{len(members)} of {total} node{'' if total == 1 else 's'} "
-    text += "matches now" if len(members) == 1 else "match now"
+    text += "matches" if len(members) == 1 else "match"
     if len(free) < len(members):
-        text += f", {len(free)} of them can take a run"
+        text += f", {len(free)} available for new runs"
     return PlacementView(
         matching=[node.name for node in members], available=free, total=total, text=text
     )

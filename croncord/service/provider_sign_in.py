@@ -89,14 +89,14 @@ class ProviderSignIn:
         if not answer.get("code"):
             word = answer.get("error", "")
             reason = f": {word}" if _ERROR.fullmatch(word) else ""
-            raise Unauthenticated(f"{provider.name} did not let you in{reason}")
+            raise Unauthenticated(f"{provider.name} denied the sign-in{reason}")
         begun = self._read(cookie)
         auth_request = _errand(begun, key, return_to) if begun else None
         state = answer.get("state", "").encode(errors="replace")
         if auth_request is None or not hmac.compare_digest(state, auth_request.state.encode()):
             raise Unauthenticated(
-                "this sign-in was not begun in this browser, or too long ago",
-                hint="Begin again here.",
+                "this sign-in has expired or was started in another browser",
+                hint="Sign in again from this browser.",
             )
         self._throttle.attempt(auth_request.state)
         try:
@@ -118,7 +118,7 @@ class ProviderSignIn:
     def _present(self) -> tuple[IdentityProvider, bytes]:
         if self._provider is None:
             raise NotFound(
-                "no identity provider is set up on this node", hint="See docs/security.md."
+                "single sign-on (SSO) is not configured on this node", hint="See docs/sso.md."
             )
         key = self._state_client.state.session_key
         if not key:

@@ -16,7 +16,12 @@ _BATCH_BYTES = 256 * 1024
 
 
 class ResealReport(View, frozen=True, kw_only=True):
-    """What became of the sealed values: secrets, addresses of channels and calendars, passwords."""
+    """Result of re-encrypting the stored secrets, channel and calendar URLs, and passwords.
+
+    `resealed` counts the re-encrypted values, and `current` counts those that already used the
+    current cluster secret. `unreadable` lists values that could not be decrypted and must be set
+    again.
+    """
 
     resealed: int
     current: int
@@ -29,7 +34,7 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
     """Seal everything with the secret that the asked node uses. Raises NotReady."""
     caller.require("admin")
     if vault is None:
-        raise NotReady("this node has no key to seal secrets with")
+        raise NotReady("this node has no encryption key, so it cannot re-encrypt secrets")
     key_id, current, unreadable = vault.key_id, 0, []
     values: list[Resealed] = []
     async for name, sealed, sealed_with in paced(list(sealed_values(await state_client.read()))):

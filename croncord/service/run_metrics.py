@@ -48,15 +48,16 @@ class RunTally:
 
     def families(self) -> Iterator[Family]:
         """Yield what was counted."""
-        watched = "while this node watched, on any node"
+        watched = "counted cluster-wide since this node started"
         yield counter(
             "croncord_runs_ended_total",
-            f"Rows of the launch ledger that became final {watched}",
+            f"Finished runs by final state, {watched}",
             [({"state": state}, self._states[state]) for state in _FINAL],
         )
         yield counter(
             "croncord_runs_ended_by_reason_total",
-            f"The same, by what the row says about why; from the first of its kind on, {watched}",
+            f"Finished runs by state, reason and trigger, {watched}; a series appears with its "
+            "first run",
             [
                 ({"state": state, "reason": reason, "trigger": trigger}, count)
                 for (state, reason, trigger), count in sorted(self._reasons.items())
@@ -64,8 +65,7 @@ class RunTally:
         )
         yield self._lateness.family(
             "croncord_run_start_lateness_seconds",
-            "From the time a scheduled run was due to its start; counted when the run has ended",
+            "Delay between the time a scheduled run was due and its start, recorded when the run "
+            "finishes",
         )
-        yield self._durations.family(
-            "croncord_run_duration_seconds", "From the start to the end of runs that have ended"
-        )
+        yield self._durations.family("croncord_run_duration_seconds", "Duration of finished runs")

@@ -52,7 +52,11 @@ async def run_values(
             if (name in files or as_given.get(name)) and (name in files) != (
                 parameter.kind == "file"
             ):
-                text = "is a file: send one" if parameter.kind == "file" else "takes no file"
+                text = (
+                    "must be an uploaded file"
+                    if parameter.kind == "file"
+                    else "does not accept a file"
+                )
                 errors.append(FieldError(f"parameters.{name}", text))
             elif name in as_given and parameter.kind != "file":
                 values[name] = _read(parameter, as_given[name])
@@ -69,7 +73,9 @@ async def run_values(
     for name in [name for name in values if declared[name].kind == "secret"]:
         if value := values.pop(name):
             if vault is None:
-                raise NotReady("this node has no key to seal secrets with")
+                raise NotReady(
+                    "this node has no encryption key, so it cannot store secret parameters"
+                )
             secrets[name] = GivenSecret(name=name, sealed=vault.seal(PARAMETER_SEAL + name, value))
     others = {name: value for name, value in environment.items() if name not in declared}
     return RunValues(others | values, tuple(secrets.values()))
@@ -77,11 +83,13 @@ async def run_values(
 
 def _undeclared(name: str, declared: Iterable[str]) -> FieldError:
     known = ", ".join(declared)
-    message = f"the job asks for {known}, not for this" if known else "the job has no parameters"
+    message = (
+        f"unknown parameter; the job accepts {known}" if known else "the job has no parameters"
+    )
     return FieldError(f"parameters.{name[:128]}", message)
 
 
 def _read(parameter: Parameter, value: object) -> str:
     if not isinstance(value, str):
-        raise ValueError("must be text, a number, true or false")  # noqa: TRY004  # told as others are
+        raise ValueError("must be a string, a number, true or false")  # noqa: TRY004  # told as others are
     return read_value(parameter, value)

@@ -103,7 +103,7 @@ class RunService:
         _check_choice("reason", reason, Reason)
         _check_choice("trigger", trigger, Trigger)
         if cursor and not _CURSOR.fullmatch(cursor):
-            raise Invalid([FieldError("cursor", "is not one that this list gave")])
+            raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         agreed = await self._state_client.read(stale=stale)
         where = RunFilter(
             state=state,
@@ -184,8 +184,10 @@ class RunService:
                 key = LogKey(run.id, earlier.number)
                 holders = self._holders(run.id, earlier.replicas)
                 return key, holders, run_json(run, log=earlier.log)
-        message = f"the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
-        raise NotFound(message, hint="Leave out `attempt` for the last one.")
+        message = (
+            f"attempt not found: the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
+        )
+        raise NotFound(message, hint="Omit `attempt` to get the latest attempt.")
 
     async def files(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
@@ -197,7 +199,7 @@ class RunService:
         if attempt == 0:
             run = self._find(await self._state_client.read(stale=stale), caller, run_id)
             if run.given is None:
-                raise NotFound("the run was started without files")
+                raise NotFound("the run has no input files")
             return stored_files(self._logs, run.given), run_json(run)
         key, holders, told = await self.log(caller, run_id, attempt=attempt, stale=stale)
         run = self._find(self._state_client.state, caller, run_id)
@@ -262,7 +264,7 @@ class RunService:
         """Ask for the end of a run; asking again changes nothing. Conflict when it has ended."""
         caller.require_some_job("run")
         if grace_seconds is not None and not 0 <= grace_seconds <= KILL_GRACE_SECONDS_MAX:
-            message = f"must be a whole number from 0 to {KILL_GRACE_SECONDS_MAX}"
+            message = f"must be an integer from 0 to {KILL_GRACE_SECONDS_MAX}"
             raise Invalid([FieldError("grace_seconds", message)])
         run = self._find(await self._state_client.read(), caller, run_id, "run")
         changed: Run = await self._state_client.propose(
@@ -278,7 +280,7 @@ class RunService:
         run = self._find(agreed, caller, run_id_, "run")
         job = agreed.jobs.get(run.job_id)
         if job is None:
-            raise NotFound(f"the job {run.job!r} was deleted", hint="Create it again first.")
+            raise NotFound(f"job {run.job!r} was deleted", hint="Create the job again first.")
         require_variables(caller, job, run.environment)
         files = await self._given_files.of_earlier(run, job.spec, {})
         values = await run_values(
@@ -315,7 +317,9 @@ class RunService:
         """Close a lost run by hand, as somebody who knows how it ended."""
         run = self._find(await self._state_client.read(), caller, run_id, "run")
         if run.state is not RunState.LOST or run.node is None:
-            raise Conflict(f"the run is {run.state}, not lost", hint="Only a lost run is resolved.")
+            raise Conflict(
+                f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."
+            )
         node = run.node
         finished: tuple[str, ...] = await self._state_client.propose(
             lambda at: FinishRuns(
@@ -338,7 +342,9 @@ class RunService:
             )
         )
         if run.id not in finished:
-            raise Conflict("the run is too old to be resolved, or was concluded meanwhile")
+            raise Conflict(
+                "cannot resolve the run: it is too old, or its result has already been recorded"
+            )
         return run_json(self._find(self._state_client.state, caller, run.id))
 
     # Finding
@@ -423,7 +429,8 @@ class RunService:
 
 def _no_run(run_id: str) -> NotFound:
     return NotFound(
-        f"no run has the id {run_id[:64]!r}", hint="It may be older than the ledger keeps."
+        f"run {run_id[:64]!r} not found",
+        hint="The run may be older than the run history retention period.",
     )
 
 

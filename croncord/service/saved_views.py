@@ -27,7 +27,7 @@ class SavedViewService:
         caller.require("viewer")
         view = read_fields(SavedView, {"listing": listing, "name": name, "query": query})
         if name != name.strip():
-            raise Invalid([FieldError("name", "must not begin or end with a space")])
+            raise Invalid([FieldError("name", "must not start or end with a space")])
         await self._state_client.propose(lambda at: PutView(at=at, by=caller.name, view=view))
         fields: Json = write_fields(view)
         return fields

@@ -33,9 +33,9 @@ def script_facts(text: str) -> ScriptFacts:
     tidy = tidy_script(text)
     findings: list[tuple[int, str]] = []
     if text.startswith(_BOM):
-        findings.append((1, "the byte order mark at the beginning is removed"))
+        findings.append((1, "the byte order mark (BOM) at the start of the script will be removed"))
     if line_ends == "crlf":
-        findings.append((1, "line ends of Windows (CR LF) are turned into LF"))
+        findings.append((1, "Windows line endings (CRLF) will be converted to LF"))
     first = tidy.partition("\n")[0]
     interpreter = "/bin/bash"
     language: Language = "bash"
@@ -45,11 +45,16 @@ def script_facts(text: str) -> ScriptFacts:
         findings += [(1, finding) for finding in _shebang_findings(first)]
     elif re.match(r"\s+#!", tidy):
         where = tidy[: tidy.index("#!")].count("\n") + 1
-        message = "a `#!` line counts only at the very beginning; this runs with /bin/bash"
+        message = (
+            "the shebang (`#!`) is ignored because it is not at the very start of the script; "
+            "/bin/bash will be used"
+        )
         findings.append((where, message))
     if line_ends == "mixed" and not first.endswith("\r"):
         where = tidy.count("\n", 0, tidy.index("\r\n")) + 1
-        findings.append((where, "some lines end in CR LF, others in LF; they are left as they are"))
+        findings.append(
+            (where, "the script mixes CRLF and LF line endings; they will not be converted")
+        )
     lines = tidy.count("\n") + (not tidy.endswith("\n") and tidy != "")
     return ScriptFacts(interpreter, language, lines, line_ends, findings)
 
@@ -65,12 +70,17 @@ def _language(interpreter: str) -> Language:
 def _shebang_findings(line: str) -> list[str]:
     interpreter = line[2:].strip(" \t")
     if not interpreter.strip():
-        return ["the `#!` line names no interpreter"]
+        return ["the shebang (`#!`) line does not specify an interpreter"]
     if interpreter.endswith("\r"):
-        return ["the `#!` line ends in CR LF; all line ends become LF when it runs"]
+        return [
+            (
+                "the shebang (`#!`) line ends with CRLF; all line endings are converted to LF when "
+                "the script runs"
+            )
+        ]
     if not interpreter.startswith("/"):
-        return ["the interpreter of a `#!` line must be an absolute path"]
+        return ["the interpreter in the shebang (`#!`) line must be an absolute path"]
     words = interpreter.split()
     if words[0].endswith("/env") and len(words) > 2 and not words[1].startswith("-"):
-        return ["Linux passes all after `env` as one word: write `env -S`"]
+        return ["Linux passes everything after `env` as a single argument; use `env -S`"]
     return []

@@ -288,7 +288,7 @@ def _outputs(
 
 def _check_length(pattern: str) -> None:
     if not 1 <= len(pattern) <= PATTERN_CHARACTERS_MAX or "\n" in pattern:
-        said = f"must be 1 to {PATTERN_CHARACTERS_MAX} characters of one line"
+        said = f"must be a single line of 1 to {PATTERN_CHARACTERS_MAX} characters"
         raise Invalid([FieldError("q", said)])
 
 
@@ -297,5 +297,5 @@ def _place(cursor: str) -> _Place | None:
         return None
     found = _CURSOR.fullmatch(cursor)
     if found is None:
-        raise Invalid([FieldError("cursor", "is not one that a search gave")])
+        raise Invalid([FieldError("cursor", "is not a valid search cursor")])
     return _Place(found[1], int(found[2]), int(found[3]))

@@ -25,7 +25,12 @@ CHARACTERS_MAX = 32_768
 
 
 class SecretBody(Value, frozen=True, kw_only=True):
-    """A secret's value, and which jobs it is for."""
+    """Request to set a secret.
+
+    `tags` restricts the secret to jobs with one of those tags, and `all_jobs` removes that
+    restriction. If you omit both, an existing secret keeps its tags, and a new secret is available
+    to all jobs.
+    """
 
     value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
     tags: Tags = ()
@@ -35,7 +40,7 @@ class SecretBody(Value, frozen=True, kw_only=True):
 
 
 class SecretView(View, frozen=True, kw_only=True):
-    """A secret without its value, which nobody is ever told."""
+    """A secret's metadata. The API never returns the value."""
 
     name: str
     tags: list[str]
@@ -72,11 +77,11 @@ class SecretService:
         """
         caller.require("admin")
         if self._vault is None:
-            raise NotReady("this node has no key to seal secrets with")
+            raise NotReady("this node has no encryption key, so it cannot store secrets")
         body = read_fields(SecretBody, fields)
         errors = _name_errors(name) + _value_errors(body.value)
         if body.all_jobs and body.tags:
-            errors.append(FieldError("all_jobs", "contradicts `tags`: give one of them"))
+            errors.append(FieldError("all_jobs", "cannot be combined with `tags`"))
         if errors:
             raise Invalid(errors)
         await self._state_client.read()
@@ -127,7 +132,10 @@ def _name_errors(name: str) -> list[FieldError]:
     try:
         msgspec.convert({"name": name}, _Named)
     except msgspec.ValidationError:
-        message = "must be the name of a variable: letters, digits and _, at most 128"
+        message = (
+            "must be a valid environment variable name: at most 128 letters, digits and "
+            "underscores, not starting with a digit"
+        )
         return [FieldError("name", message)]
     return [FieldError("name", error.message) for error in environment_errors({name: ""})]
 
@@ -138,7 +146,10 @@ class _Named(msgspec.Struct):
 
 def _value_errors(value: str) -> list[FieldError]:
     if len(value.strip()) < CHARACTERS_MIN:
-        message = f"must have at least {CHARACTERS_MIN} characters; a shorter one cannot be masked"
+        message = (
+            f"must be at least {CHARACTERS_MIN} characters long; shorter values cannot be masked "
+            "in logs"
+        )
         return [FieldError("value", message)]
     wrong: list[Any] = list(environment_errors({"value": value}))
     return [FieldError("value", error.message) for error in wrong]

@@ -29,7 +29,10 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SeriesView(View, frozen=True, kw_only=True):
-    """Skipped ticks that follow each other in the list, told in short."""
+    """Summary of consecutive skipped runs in a run list.
+
+    `after` is the ID of the run that precedes them in the list.
+    """
 
     after: str
     """The run in the list that they follow; empty at its beginning."""

@@ -49,7 +49,7 @@ class Slots:
                         await held.enter_async_context(queue.lock)
                         await held.enter_async_context(self._free)
                 except TimeoutError:
-                    raise self._busy(f"this one waited {WAIT_SECONDS:.0f} seconds") from None
+                    raise self._busy(f"this request waited {WAIT_SECONDS:.0f} seconds") from None
                 yield
         finally:
             queue.requests -= 1

@@ -1,7 +1,7 @@
 """Reading and changing the agreed state on behalf of a person.
 
 A read waits until this node has applied all that was agreed before; without a leader it is answered
-from this node's own copy, and `own_copy_was_read` tells the door so that it can say it. A change is
+from this node's own copy, and `read_note` records that so the response can say so. A change is
 one command; a refusal becomes an exception.
 """
 
@@ -172,7 +172,7 @@ class StateClient:
                 _check_caller()
             command = msgspec.structs.replace(build(self.now()), address=caller_address.get())
             if len(encode_command(command)) > COMMAND_BYTES_MAX:
-                raise Invalid([FieldError("", "the whole is too large")])
+                raise Invalid([FieldError("", "the change is too large to replicate")])
             request_id = None if request is None else request.next_id()
             try:
                 outcome = await self.replica.propose(
@@ -224,7 +224,9 @@ def _refused(refusal: Refusal) -> CronCordError:
     if refusal.code == "invalid":
         return Invalid([FieldError(refusal.field, refusal.message)])
     if refusal.code == "version":
-        return VersionChanged(refusal.message, hint="Read it again and repeat your change.")
+        return VersionChanged(
+            refusal.message, hint="Fetch the latest version and apply your change again."
+        )
     kind = _KINDS.get(refusal.code)
     if kind is not None:
         return kind(refusal.message)

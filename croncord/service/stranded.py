@@ -23,7 +23,7 @@ _SHOWN: Final = 100
 
 
 class StrandedRun(View, frozen=True, kw_only=True):
-    """A run that should have started and did not."""
+    """An overdue run: no node can run it, or its assigned node has not started it."""
 
     job: str
     job_id: str
@@ -76,6 +76,6 @@ def _reason(state: ClusterState, run: Run, leader: str, node_reports: Sequence[N
     if job is None:
         return ""
     if run.node is not None:
-        return "" if held_up(state, run) else f"{run.node} has not started it"
+        return "" if held_up(state, run) else f"node {run.node} has not started the run"
     reason = no_node(state, run, job, leader, node_reports)
     return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](job.spec)

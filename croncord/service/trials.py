@@ -52,7 +52,10 @@ class TrialService:
         caller.require_job("run", spec.tags)
         trials = sum(run.trigger is Trigger.TRIAL for run in agreed.open_runs.values())
         if trials >= TRIALS_AT_ONCE:
-            raise Conflict(f"{trials} trials run already", hint="Wait for one to end, or kill it.")
+            raise Conflict(
+                f"too many test runs: {trials} are already active",
+                hint="Wait for a test run to finish, or kill one.",
+            )
         job_id = secrets.token_hex(8)
         value = await self._state_client.propose(
             lambda at: TryJob(

@@ -21,7 +21,7 @@ _SELDOM_TOLD, _NAMED = 8, 3
 
 
 class NextJob(View, frozen=True, kw_only=True):
-    """A job and its next tick."""
+    """A job and its next scheduled time."""
 
     id: str
     name: str
@@ -31,7 +31,7 @@ class NextJob(View, frozen=True, kw_only=True):
 
 
 class Pace(View, frozen=True, kw_only=True):
-    """Jobs with the same time between their ticks."""
+    """A group of jobs that run at the same interval. `jobs` lists the next three to run."""
 
     every_seconds: int
     total: int
@@ -40,7 +40,11 @@ class Pace(View, frozen=True, kw_only=True):
 
 
 class Coming(View, frozen=True, kw_only=True):
-    """What starts next."""
+    """Upcoming runs.
+
+    `often` groups the jobs that run at least hourly by interval. `seldom` lists up to eight other
+    upcoming runs.
+    """
 
     seldom: list[NextJob]
     """The next eight of the jobs with more than an hour between their ticks, and of runs asked for. While

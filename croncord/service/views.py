@@ -1,4 +1,4 @@
-"""Agreed values as JSON: the shapes of the API, and the only place that makes them.
+"""API schemas for jobs and runs, and `View`, the base class of all response schemas.
 
 The classes are the interface; `croncord.web.api.openapi` publishes them. Times are text with
 milliseconds and `Z`.
@@ -45,7 +45,7 @@ class View(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LastRun(View, frozen=True, kw_only=True):
-    """The newest final row of a job, in short."""
+    """Summary of a job's latest finished run."""
 
     id: str
     state: str
@@ -55,7 +55,11 @@ class LastRun(View, frozen=True, kw_only=True):
 
 
 class PlacementView(View, frozen=True, kw_only=True):
-    """Which nodes a job may run on, as of now."""
+    """The nodes that can currently run a job.
+
+    `matching` lists the nodes that match the job's target. `available` lists the matching nodes
+    that are up, are not draining and have free capacity.
+    """
 
     matching: list[str]
     """Those that its target names, by name."""
@@ -88,7 +92,7 @@ class JobFacts(View, frozen=True, kw_only=True):
 
 
 class LogView(View, frozen=True, kw_only=True):
-    """What is known about a run's output."""
+    """Size, completeness and replication status of a run's logs."""
 
     bytes: int
     lines: int
@@ -104,7 +108,10 @@ class LogView(View, frozen=True, kw_only=True):
 
 
 class FilesView(View, frozen=True, kw_only=True):
-    """What a script left in `$CRONCORD_FILES`."""
+    """Summary of a run's artifacts: the files that its script wrote to `$CRONCORD_FILES`.
+
+    `left_out` counts the files that were not stored.
+    """
 
     count: int
     bytes: int
@@ -113,7 +120,7 @@ class FilesView(View, frozen=True, kw_only=True):
 
 
 class KillView(View, frozen=True, kw_only=True):
-    """A request to end a run and how far it got."""
+    """A request to kill a run, and the progress of that request."""
 
     requested_at: Time
     by: str
@@ -125,7 +132,10 @@ class KillView(View, frozen=True, kw_only=True):
 
 
 class ApprovalView(View, frozen=True, kw_only=True):
-    """The approval that a run needs which somebody started by hand."""
+    """Approval status of a manual run that requires approval.
+
+    The run is skipped if it is not approved by the time in `until`.
+    """
 
     role: str
     """Of who may give it: `operator` or `admin` of the job."""
@@ -139,7 +149,7 @@ class ApprovalView(View, frozen=True, kw_only=True):
 
 
 class AttemptView(View, frozen=True, kw_only=True):
-    """An earlier launch of a run."""
+    """An earlier attempt of a run that was retried."""
 
     number: int
     node: str
@@ -156,7 +166,11 @@ class AttemptView(View, frozen=True, kw_only=True):
 
 
 class RunView(View, frozen=True, kw_only=True):
-    """One row of the launch ledger."""
+    """A run record.
+
+    `nominal_time` is the scheduled time, `flow` is the workflow ID, `given` lists the input files,
+    and `files` summarizes the artifacts.
+    """
 
     id: str
     job: str

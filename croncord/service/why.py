@@ -171,7 +171,7 @@ class _Answer:
         ):
             return self._of_rows(row_time)
         if tick is None:
-            return _found(None, "none", [_told("The schedule has no tick near this time.")])
+            return _found(None, "none", [_told("No run is scheduled near this time.")])
         return _found(tick, *self._without_row(tick))
 
     def of_clock_change(self, change: ClockChange) -> Json:
@@ -206,27 +206,35 @@ class _Answer:
         told = [self._no_such_tick(tick)] if far else []
         job = self._job
         if tick > self._now:
-            text = f"The schedule makes it due at {when(tick)}; nothing is decided before its time."
+            text = f"This run is scheduled for {when(tick)}, which is still in the future."
             return "future", [*told, _told(text, tick, "schedule")]
         if tick < job.created_at:
-            text = f"The job was created at {when(job.created_at)}, after this tick."
+            text = f"The job was created at {when(job.created_at)}, after this scheduled time."
             return "before_creation", [*told, _told(text, job.created_at)]
         if job.next_due is not None and job.next_due <= tick:
-            text = "It was due and is not decided yet: that is the first thing a leader does."
+            text = (
+                "This run is due, but no leader has processed it yet. A leader processes overdue "
+                "runs first."
+            )
             return "undecided", [*told, _told(text, tick)]
         if tick <= job.anchor:
-            text = f"The schedule was changed at {when(job.anchor)}, after this tick."
+            text = f"The schedule was changed at {when(job.anchor)}, after this scheduled time."
             return "before_edit", [*told, _told(text, job.anchor, "schedule")]
-        text = "There is no row of it: it is older than what the ledger of this node keeps."
+        text = (
+            "There is no record of this run. It is older than the run history that this node "
+            "retains."
+        )
         return "forgotten", [*told, _told(text, tick)]
 
     def _no_such_tick(self, nearest_tick: datetime) -> Step:
         before, after = self._near.before, self._near.after
-        ticks = [f"the last before it is {when(before)}"] if before else []
-        ticks += [f"the next is {when(after)}"] if after else []
-        text = f"The schedule has no tick at {when(self._asked)}"
+        ticks = [f"the previous scheduled time is {when(before)}"] if before else []
+        ticks += [f"the next scheduled time is {when(after)}"] if after else []
+        text = f"No run is scheduled at {when(self._asked)}"
         text += f": {' and '.join(ticks)}" if ticks else ""
-        return _told(f"{text}. The nearest is {when(nearest_tick)}.", self._asked, "schedule")
+        return _told(
+            f"{text}. Showing the nearest time, {when(nearest_tick)}.", self._asked, "schedule"
+        )
 
 
 def _found(tick: datetime | None, kind: str, told: list[Step], runs: Sequence[Run] = ()) -> Json:
@@ -247,7 +255,7 @@ def _summary(told: list[Step], runs: Sequence[Run]) -> str:
         for run in runs:
             states[run.state] = states.get(run.state, 0) + 1
         counted = ", ".join(f"{count} {state.replace('_', ' ')}" for state, count in states.items())
-        return f"{len(runs)} rows: {counted}."
+        return f"{len(runs)} runs: {counted}."
     return told[-1].text
 
 
@@ -264,7 +272,10 @@ def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | N
         if not 1970 < read.year < 2199:
             raise ValueError(at)  # noqa: TRY301  # one answer for all that is not a time
     except ValueError:
-        message = f"{at[:64]!r} is not a time such as 2027-01-01T02:30:00Z, or 2027-01-01T02:30"
+        message = (
+            f"{at[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z or "
+            "2027-01-01T02:30"
+        )
         raise Invalid([FieldError("at", message)]) from None
     if read.tzinfo is not None:
         return to_milliseconds(read.astimezone(UTC)), None

@@ -122,10 +122,11 @@ class ConnectedWorker:
         cluster_id = desk.replica.state.cluster_id
         if greeting.cluster_id != cluster_id:
             raise Conflict(
-                f"{desk.name} is of the cluster {cluster_id or 'that it has yet to join'}, and "
-                f"{greeting.name} of {greeting.cluster_id}",
-                hint=f"If {greeting.name} is to work for this one, move its data directory away and "
-                "let it join.",
+                f"cluster ID mismatch: {desk.name} belongs to cluster "
+                f"{cluster_id or '(not joined yet)'}, but {greeting.name} belongs to cluster "
+                f"{greeting.cluster_id}",
+                hint=f"To add {greeting.name} to this cluster, move its data directory away and "
+                "join it again.",
             )
         self._certificate_end = certificate_end
         self._desk = desk
@@ -216,7 +217,10 @@ class ConnectedWorker:
         match question:
             case Report():
                 if question.vitals.name != self._name:
-                    raise Forbidden(f"{self._name} reports for {question.vitals.name}")
+                    raise Forbidden(
+                        f"worker {self._name} is not allowed to report status for "
+                        f"{question.vitals.name}"
+                    )
                 self._desk.note(
                     msgspec.structs.replace(
                         question.vitals,
@@ -225,7 +229,7 @@ class ConnectedWorker:
                     )
                 )
                 if not self._desk.replica.status().has_quorum:
-                    raise NoLeader(f"{self._desk.name} hears no leader")
+                    raise NoLeader(f"{self._desk.name} cannot reach a leader")
                 return milliseconds(self._desk.leader_now())
             case Propose():
                 return await self._propose(question.command)
@@ -233,7 +237,7 @@ class ConnectedWorker:
                 if self._greeting.wants_orders:
                     await self._catch_up()
                     if self._is_dismissed():  # what it knows is not true any more
-                        raise Forbidden(f"{self._name} is not in the cluster any more")
+                        raise Forbidden(f"{self._name} is no longer in the cluster")
                 return None
             case _:
                 return await self._do_with_output(question)
@@ -242,9 +246,11 @@ class ConnectedWorker:
         try:
             command = decode_command(data)
         except ValueError as error:
-            raise Malformed(f"this is no command: {error}") from error
+            raise Malformed(f"invalid command: {error}") from error
         if not _may_say(command, self._name):
-            raise Forbidden(f"{self._name} may not propose {type(command).__name__}")
+            raise Forbidden(
+                f"worker {self._name} is not allowed to propose {type(command).__name__}"
+            )
         outcome = await self._desk.replica.propose(command)
         await self._tell_news()
         refusal = outcome.refusal
@@ -268,7 +274,9 @@ class ConnectedWorker:
                 return None
             case ReadOutput():
                 return await self._read(question)
-        raise Malformed(f"{type(question).__name__} is asked once, at the beginning")
+        raise Malformed(
+            f"{type(question).__name__} is only valid as the first message of a connection"
+        )
 
     async def _read(self, question: ReadOutput) -> Pieces:
         chunks: list[LogChunk] = []

@@ -31,7 +31,7 @@ def caller(request: web.Request) -> Caller:
     found: Caller | None = request.get(_CALLER)
     if found is None:
         raise Unauthenticated(
-            "nobody is signed in", hint="Sign in, or send `Authorization: Bearer TOKEN`."
+            "authentication required", hint="Sign in, or send `Authorization: Bearer TOKEN`."
         )
     return found
 
@@ -56,7 +56,8 @@ async def identify(request: web.Request) -> None:
         token = token.strip()
         if scheme.lower() != "bearer" or not 0 < len(token) <= TOKEN_CHARACTERS_MAX:
             raise Unauthenticated(
-                "the Authorization header is not `Bearer TOKEN`", hint="Send `Bearer TOKEN`."
+                "the Authorization header must have the format `Bearer TOKEN`",
+                hint="Send `Authorization: Bearer TOKEN`.",
             )
         request[_CALLER] = await access.authenticate_token(token, address_of(request))
         return
@@ -85,7 +86,7 @@ async def check_csrf(request: web.Request) -> None:
     if not hmac.compare_digest((sent or "").encode(errors="replace"), found.csrf.encode()):
         raise Forbidden(
             "the CSRF token is missing or belongs to another session",
-            hint="Load the page again and repeat what you did.",
+            hint="Reload the page and try again.",
         )
 
 

@@ -25,7 +25,12 @@ _TITLES = {405: "Method not allowed", 415: "Unsupported media type"}
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Why a request was not done."""
+    """An error response (RFC 9457).
+
+    `detail` describes the error, and `hint` suggests a fix. With status 422, `errors` lists the
+    invalid fields. With status 504, `outcome` is `unknown` because the change may still take
+    effect.
+    """
 
     type: str
     title: str
@@ -66,31 +71,33 @@ def problem_of(error: Exception) -> Problem:
     if isinstance(error, web.HTTPException):
         return _of_aiohttp(error)
     if isinstance(error, web.RequestPayloadError):
-        return problem_of(Malformed("the body broke off or is packed in a way not understood"))
+        return problem_of(
+            Malformed("the request body is incomplete or uses an unsupported encoding")
+        )
     number = secrets.token_hex(4)
-    _log.exception("error %s", number, exc_info=error)
+    _log.exception("internal error %s", number, exc_info=error)
     return Problem(
         type=_type("internal"),
         title="Internal error",
         status=500,
-        detail="something went wrong here",
-        hint=f"The log of this node has more under the number {number}.",
+        detail="an unexpected error occurred on this node",
+        hint=f"For details, search this node's daemon log for the error ID {number}.",
     )
 
 
 def _of_aiohttp(error: web.HTTPException) -> Problem:
     if isinstance(error, web.HTTPNotFound):
-        return problem_of(NotFound("there is nothing at this address"))
+        return problem_of(NotFound("no page or endpoint exists at this URL"))
     if isinstance(error, web.HTTPRequestEntityTooLarge):
         return problem_of(
-            TooLarge("the body is larger than 2 MiB", hint="A script may have 1 MiB.")
+            TooLarge("the request body is larger than 2 MiB", hint="A script can be at most 1 MiB.")
         )
     if isinstance(error, web.HTTPBadRequest):
-        return problem_of(Malformed(error.text or "the request cannot be read"))
+        return problem_of(Malformed(error.text or "cannot parse the request"))
     detail = error.reason
     if isinstance(error, web.HTTPMethodNotAllowed):
-        detail = f"{error.method} is not possible here"
-        hint = f"Possible are {', '.join(sorted(error.allowed_methods))}."
+        detail = f"method {error.method} is not allowed for this URL"
+        hint = f"Allowed methods: {', '.join(sorted(error.allowed_methods))}."
         title = _TITLES[405]
         return Problem(
             type=_type("method-not-allowed"), title=title, status=405, detail=detail, hint=hint

@@ -35,7 +35,7 @@ def check_host(request: web.Request) -> None:
     """Raise Misdirected for an unknown Host, Malformed for none."""
     header = request.headers.getall("Host", [])
     if len(header) != 1:
-        raise Malformed("there must be one Host header")
+        raise Malformed("the request must have exactly one Host header")
     visit = visit_of(request)
     name = _split(visit.host)[0]
     if visit.is_public:
@@ -44,9 +44,9 @@ def check_host(request: web.Request) -> None:
     if _is_loopback(name) or name == _local_address(request) or name in allowed_hosts(request):
         return
     raise Misdirected(
-        f"this node is not called {name[:128]!r}",
-        hint="Use the address of a node. If people are to reach the cluster by this name, start one "
-        "node with --public-url and the address as the browser shows it.",
+        f"this node does not accept requests for the host {name[:128]!r}",
+        hint="Use a node's own address. To serve the cluster under this hostname, start one node "
+        "with --public-url set to the URL that users open in the browser.",
     )
 
 
@@ -56,13 +56,13 @@ def check_origin(request: web.Request) -> None:
     visit = visit_of(request)
     if origin is not None and origin != visit.origin and not _is_own(origin, visit.host):
         raise Forbidden(
-            f"requests from pages of {origin[:128]!r} are refused",
-            hint="Open CronCord's own pages, or call the API without an Origin header. A proxy has to "
-            "pass on the Host header that it got.",
+            f"cross-origin requests from {origin[:128]!r} are not allowed",
+            hint="Use the CronCord web UI, or call the API without an Origin header. If you use "
+            "a reverse proxy, configure it to forward the original Host header.",
         )
     site = request.headers.get("Sec-Fetch-Site")
     if request.method not in SAFE_METHODS and site is not None and site not in _OWN_SITE:
-        raise Forbidden("a change was sent from a page of another site")
+        raise Forbidden("cross-site requests are not allowed to make changes")
 
 
 def is_own_machine(request: web.Request) -> bool:
@@ -98,7 +98,7 @@ def _split(host: str) -> tuple[str, int]:
     """Return name and port of a Host header; 0 for no port."""
     found = host_and_port(host)
     if found is None:
-        raise Malformed(f"{host[:128]!r} is not a Host")
+        raise Malformed(f"{host[:128]!r} is not a valid Host header")
     return found
 
 

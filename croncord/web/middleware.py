@@ -149,7 +149,9 @@ async def take_form(request: web.Request, handler: Handler) -> web.StreamRespons
             async with asyncio.timeout(BODY_SECONDS):
                 await form_of(request)
         except TimeoutError:
-            raise Malformed(f"the form did not arrive within {BODY_SECONDS:.0f} seconds") from None
+            raise Malformed(
+                f"the form was not received within {BODY_SECONDS:.0f} seconds"
+            ) from None
     try:
         return await handler(request)
     finally:

@@ -44,7 +44,7 @@ def join_route() -> web.RouteDef:
 
 
 async def _join(request: web.Request) -> web.Response:
-    body = await read_bytes(request, at_most=JOIN_BYTES_MAX, what="a request to join")
+    body = await read_bytes(request, at_most=JOIN_BYTES_MAX, what="the join request")
     answer = await request.app[SERVICES].membership.admit(body)
     return web.Response(body=answer, content_type="application/octet-stream")
 
@@ -161,7 +161,7 @@ class _Calls:
         """Speak with a worker as long as it is connected."""
         self._check_without_body(request)
         if self._workers is None:
-            raise NotFound("this node takes no workers")
+            raise NotFound("this node does not accept worker connections")
         with lasting(request):
             return await self._workers.speak(request, _certified_names(request))
 
@@ -170,10 +170,10 @@ class _Calls:
         try:
             vitals = _decode_vitals(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"these are no vitals: {error}") from error
+            raise Malformed(f"invalid node status report: {error}") from error
         proved = _certified_names(request)
         if proved is not None and vitals.name not in proved:
-            raise Forbidden(f"the caller's certificate is not that of {vitals.name}")
+            raise Forbidden(f"the client certificate was not issued for {vitals.name}")
         return _answer(self._receive_vitals(vitals))
 
     async def status_of_node(self, request: web.Request) -> web.StreamResponse:
@@ -198,7 +198,7 @@ class _Calls:
         try:
             order = _decode_freeze(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"this is no order to freeze: {error}") from error
+            raise Malformed(f"invalid freeze request: {error}") from error
         await self._freeze(order)
         return _answer(None)
 
@@ -207,32 +207,32 @@ class _Calls:
         try:
             order = _decode_order(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"this is no search: {error}") from error
+            raise Malformed(f"invalid search request: {error}") from error
         return _answer(await self._logs.search(order))
 
     async def ledger_days(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._ledger is None:
-            raise NotFound("this node has no ledger")
+            raise NotFound("this node stores no run history")
         return _answer(await self._ledger.days())
 
     async def ledger_rows(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._ledger is None:
-            raise NotFound("this node has no ledger")
+            raise NotFound("this node stores no run history")
         first, last = request.query.get("first", ""), request.query.get("last", "")
         return _answer(await self._ledger.rows_from(first, last))
 
     async def audit_days(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._audit is None:
-            raise NotFound("this node has no audit trail")
+            raise NotFound("this node stores no audit log")
         return _answer(await self._audit.days())
 
     async def audit_entries(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._audit is None:
-            raise NotFound("this node has no audit trail")
+            raise NotFound("this node stores no audit log")
         day, after = request.query.get("day", ""), request.query.get("after", "")
         return _answer(await self._audit.entries_of(day, after))
 
@@ -241,7 +241,7 @@ class _Calls:
         key = _key(request)
         status = self._logs.status(key)
         if status is None:
-            raise NotFound(f"this node has no output of run {key.run_id}")
+            raise NotFound(f"this node has no logs for run {key.run_id}")
         return _answer(status)
 
     async def check(self, request: web.Request) -> web.StreamResponse:
@@ -249,7 +249,7 @@ class _Calls:
         key = _key(request)
         status = await self._logs.check(key)
         if status is None:
-            raise NotFound(f"this node has no sound output of run {key.run_id}")
+            raise NotFound(f"this node has no intact logs for run {key.run_id}")
         return _answer(status)
 
     async def prefix(self, request: web.Request) -> web.StreamResponse:
@@ -273,7 +273,7 @@ class _Calls:
         try:
             return _decode_keys(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"these are no outputs: {error}") from error
+            raise Malformed(f"invalid list of logs: {error}") from error
 
     async def tail(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
@@ -283,9 +283,9 @@ class _Calls:
         self._check_without_body(request)
         key, offset = _key(request), _number(request, "offset")
         if self._logs.damaged(key):
-            raise StoreError(f"this node's output of run {key.run_id} is damaged")
+            raise StoreError(f"this node's copy of the logs of run {key.run_id} is damaged")
         if self._logs.status(key) is None:
-            raise NotFound(f"this node has no output of run {key.run_id}")
+            raise NotFound(f"this node has no logs for run {key.run_id}")
         follow = request.query.get("follow") == "1"
         response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
         await response.prepare(request)
@@ -299,18 +299,20 @@ class _Calls:
                         break  # the reader has gone; without this it would be waited for in vain
         except CronCordError as error:
             # The status line has gone out. A stream cut short tells the reader to go elsewhere.
-            _log.info("stopped sending the output of run %s: %s", key.run_id, error)
+            _log.info("stopped sending the logs of run %s: %s", key.run_id, error)
             if request.transport is not None:
                 request.transport.abort()
         return response
 
     def _check_caller(self, request: web.Request) -> PeerVerifier:
         if self._verifier is None:
-            hint = "Start this node with --secret-file to make it part of a cluster."
-            raise Forbidden("this node answers no other nodes", hint=hint)
+            hint = "Start this node with --secret-file to use it in a cluster."
+            raise Forbidden("this node does not accept requests from other nodes", hint=hint)
         if self._wants_certificate and _certified_names(request) is None:
             hint = "Start all nodes with --tls-cert, --tls-key and --tls-ca."
-            raise Forbidden("the caller showed no certificate of this cluster", hint=hint)
+            raise Forbidden(
+                "the client did not present a certificate issued by this cluster's CA", hint=hint
+            )
         return self._verifier
 
     def _check(self, request: web.Request) -> str:
@@ -321,13 +323,13 @@ class _Calls:
 
     def _check_without_body(self, request: web.Request) -> None:
         if self._check(request) != body_digest(b""):
-            raise Malformed("this call has no body")
+            raise Malformed("this request must not have a body")
 
     async def _signed_body(self, request: web.Request, *, at_most: int = BODY_BYTES_MAX) -> bytes:
         digest = self._check(request)
-        body = await read_bytes(request, at_most=at_most, what="the body")
+        body = await read_bytes(request, at_most=at_most, what="the request body")
         if body_digest(body) != digest:
-            raise Unauthenticated("the body is not the one that was signed")
+            raise Unauthenticated("the request body does not match its signature")
         return body
 
 
@@ -371,12 +373,12 @@ def _answer(value: object) -> web.Response:
 def _key(request: web.Request) -> LogKey:
     attempt = request.match_info["attempt"]
     if not attempt.isascii() or not attempt.isdigit() or len(attempt) > 5:
-        raise NotFound("there is no such attempt")
+        raise NotFound("attempt not found")
     return LogKey(request.match_info["run"], int(attempt))
 
 
 def _number(request: web.Request, name: str) -> int:
     text = request.query.get(name, "0")
     if not text.isascii() or not text.isdigit() or len(text) > 15 or int(text) > _OFFSET_MAX:
-        raise Malformed(f"{name} is not a number that makes sense here")
+        raise Malformed(f"{name} must be an integer from 0 to {_OFFSET_MAX}")
     return int(text)

@@ -98,7 +98,7 @@ async def send_bytes(
                     check()
                     await _write(response, piece or b"")
         except CronCordError as error:
-            _log.warning("an answer to %s broke off: %s", request.path, error.message)
+            _log.warning("the response to %s was interrupted: %s", request.path, error.message)
             _cut_off(request)
     return response
 

@@ -23,8 +23,8 @@ _REST_SECONDS: Final = 0.2
 BACKLOG: Final = 128
 _ANSWER: Final = (
     b'{"type":"about:blank","title":"This port speaks HTTPS","status":400,'
-    b'"detail":"the request came without TLS, and this port speaks HTTPS",'
-    b'"hint":"Write https:// instead of http://. Whatever was sent could be read on the way."}'
+    b'"detail":"the request used plain HTTP, but this port speaks HTTPS only",'
+    b'"hint":"Use https:// instead of http://. Your request was sent unencrypted."}'
 )
 _REFUSAL: Final = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\n"
@@ -100,7 +100,7 @@ class TlsDoor:
                     handed_over = True
                     await self._serve(sock, greeting)
         except OSError as error:  # also TimeoutError, and what OpenSSL has against the caller
-            _log.debug("a connection did not come about: %s", error)
+            _log.debug("could not establish a connection: %s", error)
         finally:
             if not handed_over:
                 sock.close()

@@ -62,19 +62,19 @@ class WorkerDoor:
             asked = await connection.first(self._secrets)
             greeting = asked.question
             if not isinstance(greeting, Attach):
-                raise Malformed("a worker says first who it is")
+                raise Malformed("a worker must identify itself in its first message")
             name = greeting.name
             if certified is not None and name not in certified:
-                raise Forbidden(f"the caller's certificate is not that of {name}")
+                raise Forbidden(f"the client certificate was not issued for {name}")
             certificate_end = _certificate_end(request)
             worker = ConnectedWorker(self._desk, greeting, connection.tell, certificate_end)
             await connection.tell(Answer(number=asked.number))
-            _log.info("the worker %s is connected", name)
+            _log.info("worker %s connected", name)
             await connection.serve(worker)
         except (OSError, EOFError, ClientPayloadError) as error:
-            _log.info("the connection of %s ended: %s", name, error or "it was silent")
+            _log.info("lost the connection to %s: %s", name, error or "timed out")
         except CronCordError as error:
-            _log.warning("the connection of %s is closed: %s", name, error.message)
+            _log.warning("closed the connection to %s: %s", name, error.message)
             await connection.refuse(error)
         if request.transport is not None:
             request.transport.abort()
@@ -103,7 +103,7 @@ class _Connection:
                 continue
             self._outgoing = Seal(secret, **self._nonces, of="member")
             return _decoded(body)
-        raise Unauthenticated("the first message is not made with the cluster secret")
+        raise Unauthenticated("the worker's first message is not signed with the cluster secret")
 
     async def _read(self) -> tuple[bytes, bytes]:
         content = self._request.content
@@ -152,7 +152,7 @@ class _Connection:
 
     def _end_unless_done(self, orders: asyncio.Task[None]) -> None:
         if not orders.cancelled() and (error := orders.exception()) is not None:
-            _log.error("a worker cannot be told its orders", exc_info=error)
+            _log.error("could not send run assignments to a worker", exc_info=error)
             if self._request.transport is not None:
                 self._request.transport.abort()
 
@@ -169,4 +169,4 @@ def _decoded(body: bytes) -> Asked:
     try:
         return _decode_asked(body)
     except (msgspec.MsgspecError, ValueError) as error:
-        raise Malformed(f"this is no question of a worker: {error}") from error
+        raise Malformed(f"invalid worker request: {error}") from error

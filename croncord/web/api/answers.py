@@ -17,9 +17,9 @@ from croncord.service.views import JobFacts, RunView, Time, View
 
 
 class JobAnswer(View, frozen=True, kw_only=True):
-    """A job: its definition and what the cluster adds, side by side in one object.
+    """A job's definition and status in one object.
 
-    Settings that release 0.1.0 does not know are there once somebody has set them.
+    Fields added after release 0.1.0 are present only if they are set.
     """
 
     spec: JobSpec
@@ -27,7 +27,7 @@ class JobAnswer(View, frozen=True, kw_only=True):
 
 
 class JobPage(View, frozen=True, kw_only=True):
-    """A page of jobs; their scripts are left out."""
+    """A page of jobs, without their scripts."""
 
     items: list[JobAnswer]
     next_cursor: str | None
@@ -37,7 +37,11 @@ class JobPage(View, frozen=True, kw_only=True):
 
 
 class JoinTokenAnswer(View, frozen=True, kw_only=True):
-    """A right to join, as it is shown once."""
+    """A new join token, which is shown only once.
+
+    `command` is the command to run on the new node. `settings` is the equivalent configuration for
+    a package installation.
+    """
 
     token: str
     role: NodeRole
@@ -51,7 +55,10 @@ class JoinTokenAnswer(View, frozen=True, kw_only=True):
 
 
 class FieldChange(View, frozen=True, kw_only=True):
-    """What a version changed in one field."""
+    """The change to one field between two versions of a job.
+
+    For the script, `lines` contains a unified diff instead of `before` and `after`.
+    """
 
     field: str
     before: Any
@@ -61,7 +68,7 @@ class FieldChange(View, frozen=True, kw_only=True):
 
 
 class JobVersion(View, frozen=True, kw_only=True):
-    """A definition as it was saved."""
+    """A saved version of a job definition."""
 
     version: int
     updated_at: Time
@@ -73,20 +80,20 @@ class JobVersion(View, frozen=True, kw_only=True):
 
 
 class JobVersions(View, frozen=True, kw_only=True):
-    """The definitions that are kept, newest first."""
+    """The retained versions of a job definition, newest first."""
 
     items: list[JobVersion]
 
 
 class Finding(View, frozen=True, kw_only=True):
-    """Something odd in a script."""
+    """A possible problem on one line of a script."""
 
     line: int
     message: str
 
 
 class ScriptReport(View, frozen=True, kw_only=True):
-    """How a script will be run, and what looks wrong."""
+    """The result of checking a script: its interpreter, line endings and possible problems."""
 
     interpreter: str
     lines: int
@@ -95,14 +102,14 @@ class ScriptReport(View, frozen=True, kw_only=True):
 
 
 class WrongField(View, frozen=True, kw_only=True):
-    """A field and what would be right."""
+    """A validation error for one field."""
 
     field: str
     message: str
 
 
 class Report(View, frozen=True, kw_only=True):
-    """What a definition would do."""
+    """The result of validating a job definition: errors, warnings, next scheduled times and matching nodes."""
 
     valid: bool
     errors: list[WrongField]
@@ -119,7 +126,10 @@ class Report(View, frozen=True, kw_only=True):
 
 
 class Sentence(View, frozen=True, kw_only=True):
-    """A decision or event in words."""
+    """One event or scheduler decision in the explanation of a run.
+
+    `rule` names the job field or cluster rule that caused it.
+    """
 
     at: Time | None
     text: str
@@ -130,7 +140,10 @@ class Sentence(View, frozen=True, kw_only=True):
 
 
 class WhyAnswer(View, frozen=True, kw_only=True):
-    """What became of a tick and why, what keeps the job from running now, and what comes next."""
+    """An explanation of why a job did or did not run at a scheduled time (`tick`).
+
+    `now` describes the job's current status, and `next` describes its next run.
+    """
 
     job: str
     job_id: str
@@ -149,7 +162,7 @@ class WhyAnswer(View, frozen=True, kw_only=True):
 
 
 class RunPage(View, frozen=True, kw_only=True):
-    """A page of runs, newest nominal time first."""
+    """A page of runs, sorted by scheduled time, newest first."""
 
     items: list[RunView]
     next_cursor: str | None
@@ -158,13 +171,13 @@ class RunPage(View, frozen=True, kw_only=True):
 
 
 class NodeList(View, frozen=True, kw_only=True):
-    """All machines."""
+    """A list of nodes."""
 
     items: list[NodeView]
 
 
 class BackfillList(View, frozen=True, kw_only=True):
-    """The backfills of a job that are not over."""
+    """The active backfills of a job."""
 
     items: list[BackfillView]
 
@@ -176,26 +189,29 @@ class CalendarList(View, frozen=True, kw_only=True):
 
 
 class Paused(View, frozen=True, kw_only=True):
-    """Whether the cluster launches nothing."""
+    """Whether the cluster is paused. A paused cluster starts no runs."""
 
     paused: bool
 
 
 class Leader(View, frozen=True, kw_only=True):
-    """Who leads now."""
+    """The current leader."""
 
     leader: str | None
 
 
 class TimelineStep(View, frozen=True, kw_only=True):
-    """Final rows of one step of time."""
+    """The number of finished runs in one time interval, by state."""
 
     at: Time
     states: dict[str, int]
 
 
 class PastAnswer(View, frozen=True, kw_only=True):
-    """What became of the ticks of the last hours; partial when there were too many to count."""
+    """Run results of the last 12 hours, grouped into intervals.
+
+    `is_partial` is true if there were too many runs to count them all.
+    """
 
     since: Time
     step_minutes: int
@@ -204,7 +220,7 @@ class PastAnswer(View, frozen=True, kw_only=True):
 
 
 class PlannedJob(View, frozen=True, kw_only=True):
-    """A job in a crowded minute."""
+    """A job that is scheduled to start in the same minute as many other jobs."""
 
     id: str
     name: str
@@ -212,7 +228,10 @@ class PlannedJob(View, frozen=True, kw_only=True):
 
 
 class Collision(View, frozen=True, kw_only=True):
-    """A minute in which many jobs begin, and how many minutes of the day are like it."""
+    """A minute in which many jobs are scheduled to start.
+
+    `times` is the number of such minutes in the day.
+    """
 
     at: Time
     times: int
@@ -221,7 +240,10 @@ class Collision(View, frozen=True, kw_only=True):
 
 
 class AheadAnswer(View, frozen=True, kw_only=True):
-    """Planned launches per minute from `since` on; `often` jobs run too often to be counted."""
+    """The number of scheduled runs in each minute, starting at `since`.
+
+    `often` is the number of jobs left out because they run too frequently.
+    """
 
     since: Time
     minutes: list[int]
@@ -230,7 +252,10 @@ class AheadAnswer(View, frozen=True, kw_only=True):
 
 
 class Ready(View, frozen=True, kw_only=True):
-    """Whether the node can answer and change things."""
+    """Whether the node is ready to serve reads and writes.
+
+    `cluster` is the overall cluster health.
+    """
 
     ready: bool
     reason: str
@@ -239,13 +264,13 @@ class Ready(View, frozen=True, kw_only=True):
 
 
 class Alive(View, frozen=True, kw_only=True):
-    """The process runs."""
+    """Confirms that the daemon is running."""
 
     status: str
 
 
 class TokenAnswer(View, frozen=True, kw_only=True):
-    """An API token; its secret is told once, when it is made."""
+    """An API token. The secret (`token`) is returned only when the token is created or rotated."""
 
     id: str
     name: str
@@ -262,7 +287,7 @@ class TokenAnswer(View, frozen=True, kw_only=True):
 
 
 class TokenPage(View, frozen=True, kw_only=True):
-    """A page of tokens by name, without their secrets."""
+    """A page of API tokens, sorted by name, without their secrets."""
 
     items: list[TokenAnswer]
     next_cursor: str | None
@@ -270,7 +295,11 @@ class TokenPage(View, frozen=True, kw_only=True):
 
 
 class UserAnswer(View, frozen=True, kw_only=True):
-    """Somebody who signs in."""
+    """A user.
+
+    `provider` is the URL of the user's identity provider, or null if the user signs in with a
+    password.
+    """
 
     name: str
     role: str
@@ -281,7 +310,7 @@ class UserAnswer(View, frozen=True, kw_only=True):
 
 
 class UserPage(View, frozen=True, kw_only=True):
-    """A page of users by name."""
+    """A page of users, sorted by name."""
 
     items: list[UserAnswer]
     next_cursor: str | None
@@ -289,7 +318,7 @@ class UserPage(View, frozen=True, kw_only=True):
 
 
 class MeAnswer(View, frozen=True, kw_only=True):
-    """Who asks, and what they may."""
+    """The authenticated user or API token and its permissions."""
 
     name: str
     role: str

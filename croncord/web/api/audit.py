@@ -40,7 +40,7 @@ class AuditQuery(Value, frozen=True, kw_only=True):
 
 
 class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
-    """A change that was agreed or refused."""
+    """An audit log entry. `outcome` is `done`, or the reason why the change was rejected."""
 
     index: int
     at: Time
@@ -55,7 +55,10 @@ class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
 
 
 class AuditPage(View, frozen=True, kw_only=True):
-    """A page of entries, newest first. It may be short although more follow."""
+    """A page of audit log entries, newest first.
+
+    A page can have fewer than `limit` entries even if more follow, so check `next_cursor`.
+    """
 
     items: list[AuditView]
     next_cursor: str | None
@@ -121,7 +124,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/audit",
         handler=list_entries,
-        summary="Who changed what, newest first",
+        summary="List audit log entries, newest first",
         query=AuditQuery,
         answer=AuditPage,
         media=(NDJSON, CSV),

@@ -22,7 +22,9 @@ async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
         async with asyncio.timeout(BODY_SECONDS):
             data = await request.read()
     except TimeoutError:
-        raise Malformed(f"the body did not arrive within {BODY_SECONDS:.0f} seconds") from None
+        raise Malformed(
+            f"the request body was not received within {BODY_SECONDS:.0f} seconds"
+        ) from None
     if len(data) > at_most:
         raise _too_large(what, at_most)
     return data
@@ -37,12 +39,12 @@ async def read_object(
     """
     if at_most > JSON_BYTES_MAX:
         request = request.clone(client_max_size=at_most)
-    data = await read_bytes(request, at_most=at_most, what="a JSON body")
+    data = await read_bytes(request, at_most=at_most, what="the JSON body")
     if not data and optional:
         return {}
     if request.content_type not in _JSON_TYPES:
         raise UnsupportedMedia(
-            f"the body is {request.content_type!r}, not JSON",
+            f"the request body has the content type {request.content_type!r}, not JSON",
             hint="Send `Content-Type: application/json`.",
         )
     return object_in(data)
@@ -55,11 +57,13 @@ def object_in(data: bytes | str) -> dict[str, Any]:
     except RecursionError:
         raise Malformed("the JSON is nested too deeply") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Malformed(f"the body is not JSON: {error}") from None
+        raise Malformed(f"the request body is not valid JSON: {error}") from None
     if not isinstance(value, dict):
-        raise Malformed("the body must be a JSON object", hint='Begin with "{".')
+        raise Malformed(
+            "the request body must be a JSON object", hint='A JSON object starts with "{".'
+        )
     return value
 
 
 def _too_large(what: str, at_most: int) -> TooLarge:
-    return TooLarge(f"{what} may have at most {at_most} bytes")
+    return TooLarge(f"{what} exceeds the limit of {at_most} bytes")

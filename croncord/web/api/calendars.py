@@ -17,7 +17,11 @@ CALENDAR = CALENDARS + "/{calendar}"
 
 
 class ImportBody(Value, frozen=True, kw_only=True):
-    """An iCalendar file or the address of one, and what its events mean."""
+    """Request to import an iCalendar file.
+
+    Send either its content (`text`) or an HTTPS URL (`url`). A URL is refreshed every hour and
+    requires the admin role. `kind` sets whether the events block or allow scheduled runs.
+    """
 
     text: Annotated[str, msgspec.Meta(max_length=BYTES_MAX)] = ""
     url: Annotated[str, msgspec.Meta(max_length=4096)] = ""
@@ -50,7 +54,7 @@ async def import_file(call: Call[NoQuery]) -> web.Response:
     body = await call.body(ImportBody, at_most=2 * BYTES_MAX)  # JSON writes line ends as two
     calendars, name = call.services.calendars, call.part("calendar")
     if body.url and body.text:
-        raise Invalid([FieldError("url", "cannot be given together with a text")])
+        raise Invalid([FieldError("url", "cannot be combined with `text`")])
     fields = {"kind": body.kind, "timezone": body.timezone}
     if body.url:
         calendar = await calendars.import_address(call.caller, name, body.url, fields)
@@ -71,7 +75,7 @@ ENDPOINTS = (
         method="GET",
         path=CALENDARS,
         handler=list_calendars,
-        summary="List the calendars",
+        summary="List calendars",
         query=ReadQuery,
         answer=CalendarList,
     ),
@@ -79,7 +83,7 @@ ENDPOINTS = (
         method="GET",
         path=CALENDAR,
         handler=get,
-        summary="Show a calendar and the jobs that keep to it",
+        summary="Get a calendar and the jobs that use it",
         query=ReadQuery,
         answer=CalendarView,
     ),
@@ -96,7 +100,8 @@ ENDPOINTS = (
         method="POST",
         path=CALENDAR + "/import",
         handler=import_file,
-        summary="Create or replace a calendar by the events of an iCalendar file, or of an address that is read each hour",
+        summary="Create or replace a calendar from an iCalendar file, or from a URL that is "
+        "refreshed every hour",
         role="operator",
         body=ImportBody,
         answer=CalendarView,
@@ -105,7 +110,7 @@ ENDPOINTS = (
         method="DELETE",
         path=CALENDAR,
         handler=delete,
-        summary="Delete a calendar that no job names",
+        summary="Delete a calendar. Fails if a job uses the calendar",
         role="operator",
         status=204,
     ),

@@ -63,7 +63,11 @@ async def backup(call: Call[NoQuery]) -> web.StreamResponse:
 
 
 class LabelLimits(Value, frozen=True, kw_only=True):
-    """How many runs all nodes with a label may have at once, by `key=value`."""
+    """Concurrency limits by node label.
+
+    Each `key=value` label maps to the maximum number of concurrent runs across all nodes with that
+    label.
+    """
 
     limits: dict[str, int]
 
@@ -85,7 +89,7 @@ ENDPOINTS = (
         method="GET",
         path=CLUSTER,
         handler=show,
-        summary="Who leads, how far each node is, all machines",
+        summary="Get the cluster status: leader, health, nodes and replication progress",
         query=ReadQuery,
         answer=ClusterView,
     ),
@@ -93,7 +97,7 @@ ENDPOINTS = (
         method="GET",
         path=CLUSTER + "/label-limits",
         handler=label_limits,
-        summary="How many runs all nodes with a label may have at once",
+        summary="Get the concurrency limits for node labels",
         query=ReadQuery,
         answer=LabelLimits,
     ),
@@ -101,7 +105,7 @@ ENDPOINTS = (
         method="PUT",
         path=CLUSTER + "/label-limits",
         handler=set_label_limits,
-        summary="Replace the limits on runs per label",
+        summary="Replace the concurrency limits for node labels",
         role="admin",
         body=LabelLimits,
         answer=LabelLimits,
@@ -110,7 +114,7 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/pause",
         handler=pause,
-        summary="Launch nothing until resumed",
+        summary="Pause the cluster. No runs start until you resume it",
         role="admin",
         answer=Paused,
     ),
@@ -118,7 +122,7 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/resume",
         handler=resume,
-        summary="Launch again",
+        summary="Resume a paused cluster",
         role="admin",
         answer=Paused,
     ),
@@ -126,7 +130,8 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/hold-level",
         handler=hold_level,
-        summary="Keep the level, so that all nodes can go back to the older release",
+        summary="Hold the cluster feature level, so that you can still downgrade nodes to the "
+        "previous release",
         role="admin",
         answer=LevelView,
     ),
@@ -134,7 +139,8 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/release-level",
         handler=release_level,
-        summary="Let the level rise as soon as all nodes know the next one",
+        summary="Release the hold on the cluster feature level. The feature level increases once "
+        "all nodes support the next one",
         role="admin",
         answer=LevelView,
     ),
@@ -142,7 +148,7 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/transfer-leader",
         handler=transfer_leader,
-        summary="Let another node lead; asked of the leader",
+        summary="Transfer leadership to another voter",
         role="admin",
         answer=Leader,
     ),
@@ -150,7 +156,7 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/backup",
         handler=backup,
-        summary="The agreed state as one file, by choice with history and output",
+        summary="Download a backup of the replicated state, optionally with run history and logs",
         role="admin",
         body=BackupOrder,
         answer=bytes,
@@ -160,7 +166,8 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/join-token",
         handler=join_token,
-        summary="Make a token with which a machine can join; it is in this answer only",
+        summary="Create a join token for adding a node. The token is returned only in this "
+        "response",
         role="admin",
         body=NewJoinToken,
         answer=JoinTokenAnswer,

@@ -23,7 +23,7 @@ def tags_in(request: web.Request, header: Header) -> frozenset[str] | None:
     tags = _TAG.findall(text)
     if not tags or _TAG.sub("", text).strip(", \t"):
         raise Malformed(
-            f"{header}: {text[:64]!r} is no list of ETags",
-            hint='Send what GET gave as ETag, for instance "3" with its quotes.',
+            f"{header}: {text[:64]!r} is not a valid list of ETags",
+            hint='Send the ETag from a GET response, including the quotes, for example "3".',
         )
     return frozenset(tags)

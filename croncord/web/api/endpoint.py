@@ -117,7 +117,9 @@ def _repeatable(request: web.Request) -> RepeatableRequest | None:
     if not key or request.method in auth.SAFE_METHODS:
         return None
     if len(key) > KEY_CHARACTERS_MAX or not key.isprintable():
-        raise Malformed(f"Idempotency-Key: at most {KEY_CHARACTERS_MAX} printable characters")
+        raise Malformed(
+            f"Idempotency-Key: must be at most {KEY_CHARACTERS_MAX} printable characters"
+        )
     parts = (auth.caller_name(request), request.method, request.raw_path, key)
     return RepeatableRequest("\x00".join(parts))
 

@@ -56,7 +56,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/events",
         handler=events,
-        summary="Server-sent events: job, run, node and cluster changes",
+        summary="Stream job, run, node and cluster changes as server-sent events",
         answer=bytes,
         media=("text/event-stream",),
     ),

@@ -21,7 +21,10 @@ class FilesQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class FileList(msgspec.Struct, frozen=True, kw_only=True):
-    """The files that an attempt left."""
+    """The artifacts of one attempt of a run.
+
+    `left_out` lists the first few files that were not stored.
+    """
 
     items: tuple[KeptFile, ...]
     left_out: tuple[LeftOutFile, ...]
@@ -71,7 +74,7 @@ ENDPOINTS = (
         method="GET",
         path=FILES,
         handler=list_files,
-        summary="List the files that a run left",
+        summary="List a run's artifacts",
         query=FilesQuery,
         answer=FileList,
     ),
@@ -79,7 +82,7 @@ ENDPOINTS = (
         method="GET",
         path=FILES + "/{path}",
         handler=download,
-        summary="Download a file that a run left; its name may have slashes",
+        summary="Download an artifact. The path can contain slashes",
         query=FilesQuery,
         answer=bytes,
         media=("application/octet-stream",),

@@ -12,7 +12,7 @@ from croncord.web.api.start_body import read_start
 
 
 class ContinueBody(Value, frozen=True, kw_only=True):
-    """With what a part runs again."""
+    """Request to retry a workflow from a step. Omitted values are taken from the original run."""
 
     environment: dict[str, str] | None = None
     """Values of its variables; those that the run had if left out."""
@@ -44,7 +44,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/flows/{flow}",
         handler=get,
-        summary="Show what one trigger set off, by the id of any of its runs",
+        summary="Get a workflow and its steps by the ID of any run in the workflow",
         query=ReadQuery,
         answer=FlowView,
     ),
@@ -52,8 +52,9 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/continue",
         handler=go_on,
-        summary="Run a part that did not succeed again in its flow, and then what waits for it. Other files "
-        "come as for a start; those of the run are used for the rest",
+        summary="Retry a workflow from a step that did not succeed. The step runs again, "
+        "followed by its downstream steps. Input files are reused unless you upload new "
+        "ones as for `POST /api/v1/jobs/{job}/run`",
         role="operator",
         body=ContinueBody,
         answer=RunView,

@@ -27,7 +27,7 @@ ENDPOINTS = (
         method="GET",
         path="/healthz",
         handler=healthz,
-        summary="The process is alive",
+        summary="Liveness check. Returns 200 while the daemon is running",
         role=None,
         answer=Alive,
     ),
@@ -35,7 +35,8 @@ ENDPOINTS = (
         method="GET",
         path="/readyz",
         handler=readyz,
-        summary="The node has a leader and has caught up; 503 otherwise",
+        summary="Readiness check. Returns 200 if the node has a leader and has caught up on "
+        "replication, and 503 otherwise",
         role=None,
         answer=Ready,
     ),

@@ -17,7 +17,8 @@ ENDPOINTS = (
         method="POST",
         path="/api/v1/jobs:import",
         handler=take,
-        summary="Make jobs of a crontab, an export of Cronicle or Dkron, or a job file; or tell what would come of it",
+        summary="Import jobs from a crontab, a Cronicle or Dkron export, or a job file. Set "
+        "`dry_run` to preview the import",
         role="operator",
         body=ImportWish,
         answer=ImportAnswer,

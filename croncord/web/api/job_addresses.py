@@ -27,20 +27,26 @@ _FORM: Final = re.compile(rb"\w+=[^\s&]*(&\w+=[^\s&]*)*", re.ASCII)
 
 
 class JobAddressList(View, frozen=True, kw_only=True):
-    """A job's addresses, oldest first."""
+    """The webhooks and ping URLs of a job, oldest first."""
 
     items: list[JobAddressView]
 
 
 class NewJobAddressAnswer(JobAddressView, frozen=True, kw_only=True):
-    """An address that was just made."""
+    """A new webhook or ping URL.
+
+    `url` contains the secret key and is returned only in this response.
+    """
 
     url: str
     """The secret address. It is in this answer only."""
 
 
 class StartBody(Value, frozen=True, kw_only=True):
-    """With which values to start the job. A form has their names as its fields."""
+    """Parameters and environment variables for a run that a webhook starts.
+
+    In a form body, send each value as a field with the name of the parameter or variable.
+    """
 
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Variables for this run only."""
@@ -125,7 +131,7 @@ async def _wanted(call: Call[WaitQuery], asked: Sequence[Parameter]) -> tuple[St
         return await _form_or_file(request, names)
     if request.content_type not in auth.FORMS:
         return await call.body(StartBody, optional=True), {}
-    data = await read_bytes(request, at_most=request.client_max_size, what="a form")
+    data = await read_bytes(request, at_most=request.client_max_size, what="the form")
     return StartBody(environment=_once(_pairs(data))), {}
 
 
@@ -138,7 +144,9 @@ async def _form_or_file(request: web.Request, names: Sequence[str]) -> tuple[Sta
         if not data or (request.content_type in auth.FORMS and _FORM.fullmatch(data)):
             return StartBody(environment=_once(_pairs(data))), {}
     if len(names) > 1:
-        message = f"the job asks for several files: send a form with {' and '.join(names)}"
+        message = (
+            f"the job has several file parameters; send a multipart form with {' and '.join(names)}"
+        )
         raise Invalid([FieldError("", message)], hint=f"curl -F {names[0]}=@PATH")
     return StartBody(), {names[0]: GivenFile("file", pieces_of(file))}
 
@@ -147,14 +155,14 @@ def _pairs(data: bytes) -> list[tuple[str, str]]:
     try:
         return parse_qsl(data.decode(), keep_blank_values=True, errors="strict")
     except ValueError as error:
-        raise Malformed(f"the form cannot be read: {error}") from None
+        raise Malformed(f"cannot parse the form: {error}") from None
 
 
 def _once(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     values: dict[str, str] = {}
     for name, value in pairs:
         if name in values:
-            raise Invalid([FieldError(name, "is there twice")])
+            raise Invalid([FieldError(name, "is specified more than once")])
         values[name] = value
     return values
 
@@ -164,7 +172,7 @@ ENDPOINTS = (
         method="GET",
         path=JOB + "/addresses",
         handler=list_addresses,
-        summary="List the secret addresses of the job, without their keys",
+        summary="List a job's webhooks and ping URLs, without their secret keys",
         role="operator",
         answer=JobAddressList,
     ),
@@ -172,7 +180,7 @@ ENDPOINTS = (
         method="POST",
         path=JOB + "/addresses",
         handler=create,
-        summary="Make a secret address that starts the job, or takes reports of it; it is in this answer only",
+        summary="Create a webhook or ping URL for a job. The URL is returned only in this response",
         role="operator",
         body=NewJobAddress,
         answer=NewJobAddressAnswer,
@@ -182,7 +190,7 @@ ENDPOINTS = (
         method="DELETE",
         path=JOB + "/addresses/{address}",
         handler=withdraw,
-        summary="Make a secret address worthless",
+        summary="Revoke a webhook or ping URL",
         role="operator",
         status=204,
     ),
@@ -190,9 +198,9 @@ ENDPOINTS = (
         method="POST",
         path="/api/v1/start/{job_id}/{key}",
         handler=start,
-        summary="The secret address: start its job, with values from a JSON or form body, and the file "
-        "that a form or the whole body is. 200 when the run "
-        "has ended within `wait`, 202 when it has not yet",
+        summary="Start a job through its webhook. Send parameters as JSON or as a form. Send an "
+        "input file as a form field or as the whole body. Returns 200 if the run "
+        "finishes within `wait` seconds, and 202 otherwise",
         role=None,
         query=WaitQuery,
         body=StartBody,
@@ -204,7 +212,8 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/started/{job_id}/{run_id}/{proof}",
         handler=look_again,
-        summary="How a run does that was started through a secret address, which gives this one as `again`",
+        summary="Get the status of a run that a webhook started. The webhook's response contains "
+        "this URL in `again`",
         role=None,
         query=WaitQuery,
         answer=RunOutcome,
@@ -215,7 +224,7 @@ ENDPOINTS = (
         method="POST",
         path="/api/v1/ping/{job_id}/{key}",
         handler=report,
-        summary="The secret address for reports: a run elsewhere has succeeded",
+        summary="Report a successful run of an external job to its ping URL",
         role=None,
         status=204,
     ),
@@ -223,7 +232,8 @@ ENDPOINTS = (
         method="POST",
         path="/api/v1/ping/{job_id}/{key}/{event}",
         handler=report,
-        summary="A run elsewhere begins or has ended: `start`, `success`, `failure`, or its exit status",
+        summary="Report the start or result of an external job's run to its ping URL. `event` is "
+        "`start`, `success`, `failure` or an exit code",
         role=None,
         status=204,
     ),

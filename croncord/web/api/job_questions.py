@@ -19,7 +19,10 @@ class WhyQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class BackfillBody(Value, frozen=True, kw_only=True):
-    """Which past ticks to run."""
+    """Request to run a job for its past scheduled times from `since` (inclusive) to `until` (exclusive).
+
+    Set `fire_dependents` to also trigger downstream jobs.
+    """
 
     since: datetime
     until: datetime
@@ -82,7 +85,8 @@ ENDPOINTS = (
         method="POST",
         path=JOB + "/backfill",
         handler=backfill,
-        summary="Run the job for past ticks, a few at a time",
+        summary="Start a backfill: run a job for past scheduled times, at most `max_parallel` "
+        "runs at once",
         role="operator",
         body=BackfillBody,
         answer=BackfillView,
@@ -92,7 +96,7 @@ ENDPOINTS = (
         method="GET",
         path=JOB + "/backfill",
         handler=list_backfills,
-        summary="List the backfills of a job that are not over",
+        summary="List a job's active backfills",
         query=ReadQuery,
         answer=BackfillList,
     ),
@@ -100,7 +104,7 @@ ENDPOINTS = (
         method="DELETE",
         path=JOB + "/backfill/{backfill}",
         handler=cancel_backfill,
-        summary="End what waits of a backfill",
+        summary="Cancel the queued runs of a backfill. Set `kill` to also kill its running runs",
         role="operator",
         query=CancelQuery,
         answer=BackfillView,
@@ -110,7 +114,7 @@ ENDPOINTS = (
         method="GET",
         path=JOB + "/why",
         handler=why,
-        summary="What became of the tick nearest to a time, and by which decisions",
+        summary="Explain why a job did or did not run at the scheduled time nearest to `at`",
         query=WhyQuery,
         answer=WhyAnswer,
     ),

@@ -45,7 +45,11 @@ class DeleteQuery(Value, frozen=True, kw_only=True):
 
 
 class RunBody(Value, frozen=True, kw_only=True):
-    """How to start a job by hand."""
+    """Options for a manual run.
+
+    `at` delays the run until that time, which is in the job's time zone unless it has an offset.
+    `fire_dependents` sets whether the run triggers downstream jobs.
+    """
 
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Variables for this run only."""
@@ -111,8 +115,8 @@ async def replace(call: Call[NoQuery]) -> web.Response:
     except VersionChanged:
         if version != 0:
             raise
-        hint = "Leave out If-None-Match to replace it."
-        raise VersionChanged("the job exists already", hint=hint) from None
+        hint = "Omit the If-None-Match header to replace the job."
+        raise VersionChanged("the job already exists", hint=hint) from None
     return _job(job, status=201 if job["version"] == 1 else 200)
 
 
@@ -124,7 +128,7 @@ async def patch(call: Call[NoQuery]) -> web.Response:
 
 async def set_script(call: Call[NoQuery]) -> web.Response:
     """PUT /jobs/{job}/script: the raw bytes of a file."""
-    data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="a script")
+    data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
     ref, version = call.part("job"), await _version_to_change(call)
     return _job(await call.services.jobs.set_script(call.caller, ref, data, if_match=version))
 
@@ -180,7 +184,9 @@ async def restore(call: Call[NoQuery]) -> web.Response:
     """POST /jobs/{job}/versions/{version}/restore."""
     text = call.part("version")
     if not (text.isascii() and text.isdecimal()) or len(text) > 9:
-        raise NotFound(f"{text[:64]!r} is not the number of a version", hint="See the versions.")
+        raise NotFound(
+            f"{text[:64]!r} is not a valid version number", hint="Check the job's version history."
+        )
     ref, version = call.part("job"), await _version_to_change(call)
     return _job(await call.services.jobs.restore(call.caller, ref, int(text), if_match=version))
 
@@ -194,16 +200,21 @@ async def _version_to_change(call: Call[Any]) -> int | None:
     if unwanted and ANY in unwanted:
         return 0
     if unwanted and str(await _present_version(call)) in unwanted:
-        raise VersionChanged("the job is at that version", hint="Leave out If-None-Match.")
+        raise VersionChanged(
+            "the job's current version matches If-None-Match", hint="Omit the If-None-Match header."
+        )
     if wanted is None:
         return None
     if ANY in wanted:
         if not await _present_version(call):
-            raise VersionChanged("the job does not exist", hint="Leave out If-Match.")
+            raise VersionChanged("the job does not exist", hint="Omit the If-Match header.")
         return None
     versions = {int(tag) for tag in wanted if _VERSION.fullmatch(tag)}
     if not versions:
-        raise VersionChanged("the job never had that ETag", hint="Read the job again.")
+        raise VersionChanged(
+            "the ETag in If-Match is not a version of this job",
+            hint="Fetch the job again to get its current ETag.",
+        )
     present = await _present_version(call) if len(versions) > 1 else 0
     return present if present in versions else max(versions)
 
@@ -212,7 +223,10 @@ async def _require_conditions(call: Call[Any]) -> None:
     """Raise VersionChanged when the request's conditions do not hold: for changes without a version."""
     version = await _version_to_change(call)
     if version is not None and version != await _present_version(call):
-        raise VersionChanged("the job is at another version", hint="Read the job again.")
+        raise VersionChanged(
+            "the job's current version does not match the request's precondition",
+            hint="Fetch the job again to get its current ETag.",
+        )
 
 
 async def _present_version(call: Call[Any]) -> int:
@@ -259,7 +273,7 @@ ENDPOINTS = (
         method="POST",
         path=JOBS + ":validate",
         handler=validate,
-        summary="Check a definition without creating a job",
+        summary="Validate a job definition without saving it",
         body=JobSpec,
         answer=Report,
     ),
@@ -267,7 +281,7 @@ ENDPOINTS = (
         method="POST",
         path=JOBS + ":try",
         handler=try_job,
-        summary="Run a definition once without creating a job",
+        summary="Start a test run of a job definition without saving it",
         role="operator",
         body=JobSpec,
         answer=RunView,
@@ -277,7 +291,8 @@ ENDPOINTS = (
         method="GET",
         path=JOB,
         handler=get,
-        summary="Show a job by name or id; If-None-Match gives 304 while its version is the same",
+        summary="Get a job by name or ID. With `If-None-Match`, returns 304 if the job's version "
+        "is unchanged",
         query=ReadQuery,
         answer=JobAnswer,
     ),
@@ -285,7 +300,8 @@ ENDPOINTS = (
         method="PUT",
         path=JOB,
         handler=replace,
-        summary="Create or replace a job; honours If-Match, and If-None-Match: * to create only",
+        summary="Create or replace a job. Supports `If-Match`. Send `If-None-Match: *` to fail "
+        "if the job already exists",
         role="operator",
         body=JobSpec,
         answer=JobAnswer,
@@ -295,7 +311,7 @@ ENDPOINTS = (
         method="PATCH",
         path=JOB,
         handler=patch,
-        summary="Change fields by a JSON merge patch; honours If-Match",
+        summary="Update fields of a job with a JSON merge patch. Supports `If-Match`",
         role="operator",
         body=JobSpec,
         answer=JobAnswer,
@@ -304,7 +320,7 @@ ENDPOINTS = (
         method="DELETE",
         path=JOB,
         handler=delete,
-        summary="Delete a job; honours If-Match",
+        summary="Delete a job. Supports `If-Match`",
         role="operator",
         query=DeleteQuery,
         status=204,
@@ -313,7 +329,7 @@ ENDPOINTS = (
         method="PUT",
         path=JOB + "/script",
         handler=set_script,
-        summary="Replace the script by the bytes of a file, up to 1 MiB; honours If-Match",
+        summary="Replace a job's script with the request body (at most 1 MiB). Supports `If-Match`",
         role="operator",
         body=bytes,
         answer=JobAnswer,
@@ -322,7 +338,7 @@ ENDPOINTS = (
         method="POST",
         path=JOB + "/pause",
         handler=pause,
-        summary="Skip the job's ticks from now on",
+        summary="Pause a job. Its scheduled runs are skipped until you resume it",
         role="operator",
         answer=JobAnswer,
     ),
@@ -330,7 +346,7 @@ ENDPOINTS = (
         method="POST",
         path=JOB + "/resume",
         handler=resume,
-        summary="Launch the job's ticks again",
+        summary="Resume a paused job",
         role="operator",
         answer=JobAnswer,
     ),
@@ -338,9 +354,11 @@ ENDPOINTS = (
         method="POST",
         path=JOB + "/run",
         handler=run,
-        summary="Start the job now, or once at a later time. Files for its parameters come as "
-        "`multipart/form-data`, with the parameter's name for each and this body as `run.json`. The same "
-        "idempotency key gives the first run. With `wait`: 200 when it has ended, 202 when it has not yet",
+        summary="Start a manual run, now or at a later time. To upload input files, send "
+        "`multipart/form-data` with one part per file parameter and the JSON body in a "
+        "part named `run.json`. Repeating an idempotency key returns the original run. "
+        "With `wait`, returns 200 if the run finishes within that many seconds, and 202 "
+        "otherwise",
         role="operator",
         query=WaitQuery,
         body=RunBody,
@@ -352,14 +370,15 @@ ENDPOINTS = (
         method="GET",
         path=JOB + "/versions",
         handler=versions,
-        summary="List the definitions that are kept, newest first",
+        summary="List the retained versions of a job, newest first",
         answer=JobVersions,
     ),
     Endpoint(
         method="POST",
         path=JOB + "/versions/{version}/restore",
         handler=restore,
-        summary="Save a definition that is kept as the newest one; honours If-Match",
+        summary="Restore an earlier version of a job by saving it as a new version. Supports "
+        "`If-Match`",
         role="operator",
         answer=JobAnswer,
     ),

@@ -117,7 +117,7 @@ async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:
     seen = call.request.headers.get("Last-Event-ID")
     if seen:
         if not seen.isascii() or not seen.isdigit() or len(seen) > _DIGITS_MAX:
-            raise Malformed(f"Last-Event-ID: {seen[:64]!r} is not an id of this stream")
+            raise Malformed(f"Last-Event-ID: {seen[:64]!r} is not a valid event ID for this stream")
         start = int(seen)
     elif call.query.tail is not None:
         start = await output.tail_offset(call.query.tail)
@@ -153,7 +153,8 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/runs/{run}/log",
         handler=log,
-        summary="Read a run's output byte for byte, or as events; HEAD gives its size",
+        summary="Get a run's logs as raw bytes or as server-sent events. A HEAD request returns "
+        "the size",
         query=LogQuery,
         answer=bytes,
         media=("text/plain", "text/event-stream"),

@@ -37,7 +37,7 @@ class RequestTally:
         """Yield what was counted."""
         yield counter(
             "croncord_http_requests_total",
-            "Requests answered by this node, by what was asked for",
+            "HTTP requests handled by this node, by route, method and status",
             [
                 ({"route": route, "method": method, "status": str(status)}, count)
                 for (route, method, status), count in sorted(self._requests.items())
@@ -67,7 +67,7 @@ ENDPOINTS = (
         method="GET",
         path="/metrics",
         handler=metrics,
-        summary="Figures in Prometheus' text format",
+        summary="Get metrics in the Prometheus text format",
         answer=bytes,
         media=("text/plain",),
     ),

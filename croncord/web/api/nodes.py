@@ -68,7 +68,7 @@ async def set_log_level(call: Call[NoQuery]) -> web.Response:
 
 
 class Frozen(View, frozen=True, kw_only=True):
-    """What will stand still half a second from now."""
+    """Confirms a failover drill: the node freezes in half a second, for the number of seconds shown."""
 
     node: str
     seconds: int
@@ -100,7 +100,7 @@ ENDPOINTS = (
         method="GET",
         path=NODES,
         handler=list_nodes,
-        summary="List the machines",
+        summary="List nodes",
         query=NodesQuery,
         answer=NodeList,
     ),
@@ -108,7 +108,7 @@ ENDPOINTS = (
         method="GET",
         path=NODE,
         handler=get,
-        summary="Show a machine",
+        summary="Get a node",
         query=ReadQuery,
         answer=NodeView,
     ),
@@ -116,7 +116,8 @@ ENDPOINTS = (
         method="DELETE",
         path=NODE,
         handler=remove,
-        summary="Take a machine out of the cluster for good; answers when it counts no more",
+        summary="Permanently remove a node from the cluster. Responds once the node no longer "
+        "counts as a voter",
         query=RemoveQuery,
         role="admin",
         status=204,
@@ -125,7 +126,7 @@ ENDPOINTS = (
         method="POST",
         path=NODE + "/drain",
         handler=drain,
-        summary="Give a machine no new runs",
+        summary="Drain a node, so that it accepts no new runs",
         role="admin",
         answer=NodeView,
     ),
@@ -133,7 +134,7 @@ ENDPOINTS = (
         method="POST",
         path=NODE + "/undrain",
         handler=undrain,
-        summary="Give a drained machine runs again",
+        summary="Undrain a node, so that it accepts new runs again",
         role="admin",
         answer=NodeView,
     ),
@@ -141,7 +142,7 @@ ENDPOINTS = (
         method="PUT",
         path=NODE + "/log-level",
         handler=set_log_level,
-        summary="Have a machine say more or less about itself, for a while",
+        summary="Change a node's daemon log level, optionally for a limited time",
         role="admin",
         body=WantedLogLevel,
         answer=NodeView,
@@ -150,7 +151,8 @@ ENDPOINTS = (
         method="POST",
         path=NODE + "/freeze",
         handler=freeze,
-        summary="Drill: have a machine's daemon stand still for some seconds; it comes back by itself",
+        summary="Run a failover drill: freeze a node's daemon for a number of seconds. The "
+        "daemon resumes automatically",
         role="admin",
         body=Freeze,
         answer=Frozen,

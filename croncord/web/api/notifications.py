@@ -37,7 +37,10 @@ class NotificationQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class NotificationPage(View, frozen=True, kw_only=True):
-    """A page of notices, newest first."""
+    """A page of the notification delivery history, newest first.
+
+    `pending` counts the matching notifications on all pages that are waiting for delivery.
+    """
 
     items: list[NotificationView]
     next_cursor: str | None
@@ -46,7 +49,7 @@ class NotificationPage(View, frozen=True, kw_only=True):
 
 
 class ChannelList(View, frozen=True, kw_only=True):
-    """All channels, by name."""
+    """All notification channels, sorted by name."""
 
     items: list[ChannelView]
 
@@ -110,7 +113,8 @@ ENDPOINTS = (
         method="GET",
         path=NOTIFICATIONS,
         handler=list_notifications,
-        summary="What was told to whom, each attempt, and what waits",
+        summary="List the notification delivery history, including pending notifications and "
+        "delivery attempts",
         query=NotificationQuery,
         answer=NotificationPage,
     ),
@@ -118,7 +122,7 @@ ENDPOINTS = (
         method="GET",
         path=SETTINGS,
         handler=settings,
-        summary="The cluster's own settings for notifications",
+        summary="Get the cluster-wide notification settings",
         role="admin",
         query=ReadQuery,
         answer=NotifySettingsView,
@@ -127,7 +131,8 @@ ENDPOINTS = (
         method="PUT",
         path=SETTINGS,
         handler=put_settings,
-        summary="Replace them; passwords and addresses that are left out stay",
+        summary="Replace the cluster-wide notification settings. The SMTP password and the "
+        "cluster heartbeat URL are not changed if you omit them",
         role="admin",
         body=NotifySettingsBody,
         answer=NotifySettingsView,
@@ -136,7 +141,7 @@ ENDPOINTS = (
         method="GET",
         path=CHANNELS,
         handler=list_channels,
-        summary="List the channels that notices go to",
+        summary="List notification channels",
         role="operator",
         query=ReadQuery,
         answer=ChannelList,
@@ -145,7 +150,7 @@ ENDPOINTS = (
         method="PUT",
         path=CHANNEL,
         handler=put_channel,
-        summary="Create a channel, or replace it",
+        summary="Create or replace a notification channel",
         role="admin",
         body=ChannelBody,
         answer=ChannelView,
@@ -154,7 +159,8 @@ ENDPOINTS = (
         method="DELETE",
         path=CHANNEL,
         handler=delete_channel,
-        summary="Delete a channel that nobody names",
+        summary="Delete a notification channel. Fails if a job or the notification settings use "
+        "the channel",
         role="admin",
         status=204,
     ),
@@ -162,7 +168,7 @@ ENDPOINTS = (
         method="POST",
         path=CHANNEL + "/test",
         handler=test_channel,
-        summary="Send a notice to a channel to see whether it arrives",
+        summary="Send a test notification to a channel",
         role="admin",
         answer=NotificationView,
         status=202,

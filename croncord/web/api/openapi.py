@@ -36,7 +36,7 @@ def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
         method="GET",
         path="/api/v1/openapi.json",
         handler=openapi,
-        summary="This interface",
+        summary="Get the OpenAPI document for this API",
         answer=dict[str, Any],
     )
     return endpoint
@@ -53,14 +53,15 @@ def describe(endpoints: Sequence[Endpoint]) -> Json:
     required = [*spec["required"], *facts["required"]]
     components["JobAnswer"] = {
         "title": "Job",
-        "description": "Lists leave out the script.",
+        "description": "A job's definition and status. Job lists omit `script`.",
         "type": "object",
         "properties": spec["properties"] | facts["properties"],
         "required": [name for name in required if name != "script"],
     }
     components[CHANGE] = {
         "title": CHANGE,
-        "description": "The fields of JobSpec that change; null gives the default back.",
+        "description": "A JSON merge patch for a job. Include only the JobSpec fields that you want to "
+        "change. Set a field to null to restore its default.",
         "type": "object",
         "properties": {name: _patch_of(field, components) for name, field in fields.items()},
     }
@@ -108,7 +109,7 @@ def _operation(endpoint: Endpoint) -> Json:
             str(endpoint.status): _answer(endpoint),
             **({str(endpoint.other_status): _answer(endpoint)} if endpoint.other_status else {}),
             "default": {
-                "description": "Why it was not done",
+                "description": "Error",
                 "content": {"application/problem+json": {"schema": _schema(Problem)}},
             },
         },
@@ -116,7 +117,7 @@ def _operation(endpoint: Endpoint) -> Json:
     if endpoint.role is None:
         operation["security"] = []
     else:
-        operation["description"] = f"Needs the role {endpoint.role}."
+        operation["description"] = f"Requires the {endpoint.role} role."
     if endpoint.body is bytes:
         operation["requestBody"] = {"content": _raw("application/octet-stream"), "required": True}
     elif endpoint.body is not None:
@@ -158,11 +159,11 @@ def _query_parameters(endpoint: Endpoint) -> list[Json]:
 
 def _answer(endpoint: Endpoint) -> Json:
     if endpoint.answer is None:
-        return {"description": "Done"}
+        return {"description": "Success"}
     content: Json = {}
     if endpoint.answer is not bytes:
         content["application/json"] = {"schema": _schema(endpoint.answer)}
-    return {"description": "Done", "content": content | _raw(*endpoint.media)}
+    return {"description": "Success", "content": content | _raw(*endpoint.media)}
 
 
 def _raw(*media: str) -> Json:

@@ -46,21 +46,24 @@ class RunsQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class KillBody(Value, frozen=True, kw_only=True):
-    """How to end a run."""
+    """Options for killing a run.
+
+    `grace_seconds` is the time between SIGTERM and SIGKILL, and defaults to the job's setting.
+    """
 
     grace_seconds: Annotated[int, msgspec.Meta(ge=0, le=3600)] | None = None
     """Between TERM and KILL; the job's own if left out."""
 
 
 class ResolveBody(Value, frozen=True, kw_only=True):
-    """How a lost run ended, as somebody found out."""
+    """The actual result of a lost run, as determined by the user who resolves it."""
 
     state: Literal["succeeded", "failed"]
     note: Annotated[str, msgspec.Meta(max_length=1000)] = ""
 
 
 class RefuseBody(Value, frozen=True, kw_only=True):
-    """Why a run is not approved."""
+    """An optional note that explains why the run is rejected."""
 
     note: Annotated[str, msgspec.Meta(max_length=1000)] = ""
 
@@ -136,7 +139,7 @@ ENDPOINTS = (
         method="GET",
         path=RUNS,
         handler=list_runs,
-        summary="List runs, open and final, newest nominal time first",
+        summary="List active and finished runs, sorted by scheduled time, newest first",
         query=RunsQuery,
         answer=RunPage,
     ),
@@ -144,7 +147,8 @@ ENDPOINTS = (
         method="GET",
         path=RUN,
         handler=get,
-        summary="Show a run and which nodes hold its output; `wait` answers when it has ended",
+        summary="Get a run, including the nodes that store its logs. Set `wait` to wait up to "
+        "that many seconds for the run to finish",
         query=RunQuery,
         answer=RunView,
     ),
@@ -152,7 +156,8 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/kill",
         handler=kill,
-        summary="Ask for the end of a run; asking again changes nothing",
+        summary="Kill a running run or cancel a queued run. Repeating the request has no further "
+        "effect",
         role="operator",
         body=KillBody,
         answer=RunView,
@@ -162,7 +167,8 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/approve",
         handler=approve,
-        summary="Let a run start that waits for approval and that somebody else asked for",
+        summary="Approve a run that is waiting for approval. You cannot approve a run that you "
+        "started",
         role="operator",
         answer=RunView,
     ),
@@ -170,7 +176,7 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/refuse",
         handler=refuse,
-        summary="End a run that waits for approval",
+        summary="Reject a run that is waiting for approval",
         role="operator",
         body=RefuseBody,
         answer=RunView,
@@ -179,7 +185,7 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/rerun",
         handler=rerun,
-        summary="Start the run's job again",
+        summary="Start a new run of the same job with the same parameters",
         role="operator",
         answer=RunView,
         status=202,
@@ -188,7 +194,7 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/resolve",
         handler=resolve,
-        summary="Close a lost run by hand",
+        summary="Resolve a lost run by marking it as succeeded or failed",
         role="operator",
         body=ResolveBody,
         answer=RunView,

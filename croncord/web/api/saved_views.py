@@ -22,14 +22,14 @@ class ListQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class ViewBody(Value, frozen=True, kw_only=True):
-    """What the view stands for."""
+    """The filters and sort order of a saved view, as a query string such as `state=failed&q=backup`."""
 
     query: Annotated[str, msgspec.Meta(max_length=QUERY_CHARACTERS_MAX)]
     """The query of the list's page or endpoint: `state=failed&q=backup`."""
 
 
 class SavedViewAnswer(View, frozen=True, kw_only=True):
-    """A saved view."""
+    """A saved view: a named filter for the job list or run list."""
 
     listing: str
     name: str
@@ -37,7 +37,7 @@ class SavedViewAnswer(View, frozen=True, kw_only=True):
 
 
 class SavedViewList(View, frozen=True, kw_only=True):
-    """The caller's views."""
+    """Your saved views."""
 
     items: list[SavedViewAnswer]
 
@@ -67,7 +67,9 @@ async def delete(call: Call[NoQuery]) -> web.Response:
 def _listing(call: Call[NoQuery]) -> str:
     listing = call.part("listing")
     if listing not in _LISTINGS:
-        raise NotFound(f"there are views of jobs and of runs, none of {listing[:64]!r}")
+        raise NotFound(
+            f"unknown list {listing[:64]!r}; saved views are available only for jobs and runs"
+        )
     return listing
 
 
@@ -84,7 +86,7 @@ ENDPOINTS = (
         method="PUT",
         path=VIEW,
         handler=put,
-        summary="Save a view, or replace it",
+        summary="Create or replace a saved view",
         body=ViewBody,
         answer=SavedViewAnswer,
     ),
@@ -92,7 +94,7 @@ ENDPOINTS = (
         method="DELETE",
         path=VIEW,
         handler=delete,
-        summary="Forget a saved view",
+        summary="Delete a saved view",
         status=204,
     ),
 )

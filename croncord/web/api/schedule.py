@@ -33,7 +33,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/schedule/preview",
         handler=preview,
-        summary="The next times of a schedule, in English and with notes",
+        summary="Preview a schedule: its next run times, a description in English, and notes",
         query=PreviewQuery,
         answer=Preview,
     ),

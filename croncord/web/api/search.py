@@ -36,7 +36,7 @@ class SearchQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 class Hit(View, frozen=True, kw_only=True):
-    """A line of output that matches."""
+    """A log line that matches a search, with up to two lines of context before and after it."""
 
     run: str
     job: str
@@ -55,7 +55,11 @@ class Hit(View, frozen=True, kw_only=True):
 
 
 class Found(View, frozen=True, kw_only=True):
-    """Hits of the newest runs first, and how complete the answer is."""
+    """Log search results, newest run first.
+
+    `runs_not_searched` counts the logs that were skipped because all copies are unreachable or
+    damaged.
+    """
 
     items: list[Hit]
     next_cursor: str | None
@@ -103,7 +107,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/logs/search",
         handler=search,
-        summary="Find lines in the output of many runs, newest first",
+        summary="Search the logs of many runs, newest run first",
         query=SearchQuery,
         answer=Found,
         media=(NDJSON,),

@@ -13,7 +13,7 @@ SECRET = SECRETS + "/{secret}"
 
 
 class SecretList(View, frozen=True, kw_only=True):
-    """All secrets, by name."""
+    """Secrets, sorted by name, without their values."""
 
     items: list[SecretView]
 
@@ -52,7 +52,7 @@ ENDPOINTS = (
         method="GET",
         path=SECRETS,
         handler=list_secrets,
-        summary="List the secrets by name; values are never told",
+        summary="List secrets, without their values",
         role="operator",
         answer=SecretList,
     ),
@@ -60,7 +60,7 @@ ENDPOINTS = (
         method="PUT",
         path=SECRET,
         handler=put,
-        summary="Set a secret, or replace it",
+        summary="Create or replace a secret",
         role="admin",
         body=SecretBody,
         answer=SecretView,
@@ -69,7 +69,7 @@ ENDPOINTS = (
         method="POST",
         path=SECRETS + ":reseal",
         handler=reseal,
-        summary="Seal all secrets with the cluster secret that this node uses now",
+        summary="Re-encrypt all stored secrets with this node's current cluster secret",
         role="admin",
         answer=ResealReport,
     ),
@@ -77,7 +77,7 @@ ENDPOINTS = (
         method="DELETE",
         path=SECRET,
         handler=delete,
-        summary="Delete a secret that no job names",
+        summary="Delete a secret. Fails if a job uses the secret, unless you set `force`",
         role="admin",
         query=DeleteSecretQuery,
         status=204,
