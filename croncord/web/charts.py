@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
-from croncord.web.format import look
+from croncord.web.format import count, look
 
 Row = Mapping[str, Any]
 
@@ -101,14 +101,14 @@ def _drawn(shown: tuple[str, ...], cells: int) -> Markup:
     good: list[str] = []
     place = start
     for state, same in groupby(shown):
-        count = sum(1 for _ in same)
+        length = sum(1 for _ in same)
         if state == "succeeded":
-            good.append(f"M{place * STEP} 14h{count * STEP - GAP}")
+            good.append(f"M{place * STEP} 14h{length * STEP - GAP}")
         else:
             shape = _SHAPES.get(state, _line)
             path = paths.setdefault(state, [])
-            path += [shape((place + index) * STEP) for index in range(count)]
-        place += count
+            path += [shape((place + index) * STEP) for index in range(length)]
+        place += length
     empty = start * STEP - GAP
     body = [Markup('<path class="sx" d="M0 19h{0}v1h-{0}z"/>').format(empty)] if start else []
     body += [Markup('<path class="sd" d="{}"/>').format("".join(good))] if good else []
@@ -163,12 +163,12 @@ class Quorum(NamedTuple):
     def sentence(self) -> str:
         """Say what the cluster survives now."""
         if self.voters == 1:
-            return "A cluster of one: if this machine stops, nothing runs."
+            return "The cluster has a single voter. If it fails, no new runs start."
         if self.spare < 0:
-            return f"{self.needed} voters are needed for a majority and {self.answering} answer."
+            return f"A quorum needs {self.needed} voters, with only {self.answering} reachable now."
         if self.spare == 0:
-            return "If one more voter fails, nothing new starts."
-        return f"The cluster survives the loss of {self.spare} more."
+            return "If one more voter fails, no new runs start."
+        return f"The cluster can tolerate {count(self.spare, 'voter failure')}."
 
 
 class Cell(NamedTuple):
@@ -257,7 +257,7 @@ def stacks(
             y -= height
             parts.append((state, round(max(y, 0.0), 2), round(height, 2)))
         words = [
-            f"{n:,} {'planned' if s == 'planned' else look(s).word.lower()}"
+            f"{n:,} {'scheduled' if s == 'planned' else look(s).word.lower()}"
             for s, n in counts.items()
         ]
         found.append(
@@ -265,7 +265,7 @@ def stacks(
                 x=index * 10,
                 parts=tuple(parts),
                 at=at,
-                label=f"{title(at)}: {', '.join(words) or 'nothing'}",
+                label=f"{title(at)}: {', '.join(words) or 'no runs'}",
                 is_planned=set(counts) == {"planned"},
             )
         )

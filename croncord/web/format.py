@@ -5,10 +5,11 @@ Times are shown with the letters of their zone; nothing here knows a default zon
 
 import re
 import signal
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from croncord.domain.preview import iso_utc
 from croncord.schedule import zone_info
@@ -33,8 +34,9 @@ LOOKS = MappingProxyType(
         "timed_out": Look("Timed out", "timed-out", "bad"),
         "killed": Look("Killed", "killed", "warn"),
         "running": Look("Running", "running", "run"),
-        "pending": Look("Pending", "pending", "run"),
+        "pending": Look("Queued", "pending", "run"),
         "waiting": Look("Waiting", "waiting", "mute"),
+        "not_run": Look("Not run yet", "waiting", "mute"),
         "paused": Look("Paused", "paused", "warn"),
         "skipped": Look("Skipped", "skipped", "mute"),
         "missed": Look("Missed", "missed", "warn"),
@@ -50,45 +52,45 @@ LOOKS = MappingProxyType(
 NOTICES = MappingProxyType(
     {
         "failure": "Failures",
-        "recovery": "Success after trouble",
-        "missed": "Missed ticks",
+        "recovery": "Recoveries",
+        "missed": "Missed runs",
         "lost": "Lost runs",
-        "late": "Silence: no success in time",
-        "too_long": "Runs that take too long",
-        "success": "Each success",
+        "late": "No success within the expected time",
+        "too_long": "Slow runs",
+        "success": "Every successful run",
     }
 )
 
 REASONS = MappingProxyType(
     {
-        "overlap": "the run before it had not ended",
+        "overlap": "the previous run was still active",
         "paused": "the job was paused",
-        "cluster_paused": "the whole cluster was paused",
-        "calendar": "a calendar excluded that day",
-        "dst_gap": "the clocks went forward over that time",
-        "dst_repeat": "the clocks went back and it had run before",
-        "lock_held": "another run held its lock",
-        "no_quorum": "there was no majority to decide it",
-        "dependency_failed": "the job before it did not succeed",
-        "limit_memory": "it used more memory than allowed",
-        "limit_processes": "it had more processes than allowed",
+        "cluster_paused": "the cluster was paused",
+        "calendar": "blocked by a calendar",
+        "dst_gap": "a daylight saving change skipped that time",
+        "dst_repeat": "a daylight saving change repeated that time",
+        "lock_held": "another run held the lock",
+        "no_quorum": "the cluster had no quorum",
+        "dependency_failed": "an upstream job did not succeed",
+        "limit_memory": "memory limit exceeded",
+        "limit_processes": "process limit exceeded",
         "restored": "the cluster was restored from a backup",
-        "clock_set_back": "the clock was set back; its next run was worked out anew",
-        "runner_killed": "the process that watched over it was killed",
-        "queue_full": "too many runs were already waiting",
-        "replaced": "a newer run took its place",
-        "late": "it could not start inside its window",
+        "clock_set_back": "the clock was set back, so the job was rescheduled",
+        "runner_killed": "the run's supervisor process was killed",
+        "queue_full": "too many runs were already queued",
+        "replaced": "replaced by a newer run",
+        "late": "too late to start under the misfire policy",
         "no_target": "no node matched the job's target",
-        "no_capacity": "every matching node was full",
-        "node_down": "its node stopped answering",
-        "node_restarted": "its node restarted and lost track of it",
+        "no_capacity": "all matching nodes were at capacity",
+        "node_down": "the node became unreachable",
+        "node_restarted": "the node restarted and lost track of the run",
         "start_failed": "the script could not be started",
-        "limit_log": "it wrote more output than allowed",
-        "limit_unsupported": "no matching node can limit its CPU",
-        "requested": "somebody asked for it",
-        "timeout": "it reached its time limit",
-        "expired": "nobody approved it in time",
-        "refused": "its approval was refused",
+        "limit_log": "log size limit exceeded",
+        "limit_unsupported": "no matching node supports CPU limits",
+        "requested": "stopped on request",
+        "timeout": "timeout exceeded",
+        "expired": "the approval request expired",
+        "refused": "the approval request was rejected",
         "deleted": "the job was deleted",
     }
 )
@@ -96,14 +98,14 @@ REASONS = MappingProxyType(
 TRIGGERS = MappingProxyType(
     {
         "schedule": "on schedule",
-        "manual": "by hand",
-        "catch_up": "to catch up",
-        "backfill": "as a back-fill",
+        "manual": "manually",
+        "catch_up": "as a catch-up run",
+        "backfill": "as a backfill",
         "retry": "as a retry",
-        "after": "after another job",
+        "after": "after an upstream job",
         "every_node": "on every node",
-        "elsewhere": "elsewhere",
-        "trial": "as a trial",
+        "elsewhere": "externally",
+        "trial": "as a test run",
     }
 )
 
@@ -111,8 +113,8 @@ _EXITS = MappingProxyType(
     {
         0: "success",
         1: "general error",
-        2: "wrong usage, or the shell could not parse the script",
-        126: "found, but not executable",
+        2: "incorrect usage or shell syntax error",
+        126: "command not executable",
         127: "command not found",
     }
 )
@@ -128,6 +130,13 @@ _kept = lru_cache(maxsize=4096)
 def look(state: str) -> Look:
     """Return how a state is shown; an unknown one is shown by its own name."""
     return LOOKS.get(state) or Look(state.replace("_", " ").capitalize(), "info", "mute")
+
+
+def job_state(job: Mapping[str, Any]) -> str:
+    """Return the state to show for a job. The API's `waiting` means queued or never run."""
+    if job["state"] != "waiting":
+        return str(job["state"])
+    return "pending" if job["running"] else "not_run"
 
 
 def reason_words(reason: str | None) -> str:
@@ -279,12 +288,12 @@ def count(number: int, one: str, many: str = "") -> str:
 def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:
     """Say what an exit status usually means; empty when there is none."""
     if signal_number:
-        return f"ended by {_signal_name(signal_number)}"
+        return f"terminated by {_signal_name(signal_number)}"
     if exit_code is None:
         return ""
     if 128 < exit_code < 160:
         memory = ", often out of memory" if exit_code - 128 == signal.SIGKILL else ""
-        return f"ended by {_signal_name(exit_code - 128)}{memory}"
+        return f"terminated by {_signal_name(exit_code - 128)}{memory}"
     return _EXITS.get(exit_code, "")
 
 
@@ -333,5 +342,5 @@ def person(name: str) -> str:
     if not colon:
         return name
     if kind == "link":
-        return "a sign-in link" if rest == "signin" else "the set-up link"
+        return "a sign-in link" if rest == "signin" else "the setup link"
     return rest if kind == "user" else f"{kind} {rest}"

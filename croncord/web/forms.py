@@ -109,12 +109,14 @@ async def store(
                 return file, size
             size += len(piece)
             if size > room:
-                raise TooLarge(f"a run may be given {BYTES_MAX // 2**20} MiB of files")
+                raise TooLarge(
+                    f"the input files exceed the limit of {BYTES_MAX // 2**20} MiB per run"
+                )
             await asyncio.to_thread(file.write, piece)
     except TimeoutError:
-        raise Malformed(f"nothing came for {PIECE_SECONDS:.0f} seconds") from None
+        raise Malformed(f"the upload stalled for {PIECE_SECONDS:.0f} seconds") from None
     except OSError as error:
-        raise StoreError(f"this node cannot take the file: {os_error_text(error)}") from error
+        raise StoreError(f"this node cannot store the file: {os_error_text(error)}") from error
 
 
 def drop_stored(request: web.Request) -> None:
@@ -135,7 +137,7 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
     try:
         async for part in await request.multipart():
             if not isinstance(part, BodyPartReader) or part.name is None:
-                raise Malformed("a part of the form has no name")
+                raise Malformed("a form field has no name")
             if len(fields) == request.client_max_fields:
                 raise TooLarge(f"the form has more than {request.client_max_fields:,} fields")
             is_file = part.filename is not None
@@ -155,11 +157,11 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
                 fields.add(part.name, Upload(part.filename, size, data))
             elif not is_file:  # a field for a file has an empty name when none was chosen
                 if size > text_room:
-                    raise TooLarge("what was typed is larger than 2 MiB")
+                    raise TooLarge("the text in the form is larger than 2 MiB")
                 text_room -= size
                 fields.add(part.name, data.decode(part.get_charset("utf-8")))
     except (ValueError, LookupError) as error:
-        raise Malformed(f"the form cannot be read: {error}") from None
+        raise Malformed(f"cannot parse the form: {error}") from None
     return fields
 
 
@@ -171,7 +173,7 @@ async def _read(part: BodyPartReader, at_most: int, form_room: int) -> tuple[byt
         if size > form_room:
             raise TooLarge(
                 f"the form is larger than {FORM_BYTES_MAX // 2**20} MiB",
-                hint="A script may have 1 MiB, a calendar file 2 MiB.",
+                hint="The limit is 1 MiB for a script and 2 MiB for a calendar file.",
             )
         if size <= at_most:
             data += chunk

@@ -42,35 +42,36 @@ async def _spread(jobs: JobService, caller: Caller, job: Json) -> object:
 
 ACTIONS: Final[Mapping[str, Action]] = {
     "run": Action(
-        "Run now",
+        "Run",
         "started",
-        "Each starts once, now.",
+        "Each job starts one run now.",
         lambda jobs, caller, job: jobs.run(caller, job["id"]),
     ),
     "pause": Action(
         "Pause",
         "paused",
-        "Their ticks are skipped until somebody resumes them. What runs goes on.",
+        "Scheduled runs are skipped until you resume the jobs. Runs in progress continue.",
         lambda jobs, caller, job: jobs.pause(caller, job["id"]),
     ),
     "resume": Action(
         "Resume",
         "resumed",
-        "They run on schedule again.",
+        "The jobs will run on their schedules again.",
         lambda jobs, caller, job: jobs.resume(caller, job["id"]),
     ),
     "delete": Action(
         "Delete",
         "deleted",
-        "They will not run again. Their past runs and output stay. What runs now goes on.",
+        "The jobs will not run again. Their run history and logs are kept."
+        " Runs in progress continue.",
         lambda jobs, caller, job: jobs.delete(caller, job["id"]),
         is_danger=True,
     ),
     "spread": Action(
         "Spread",
         "spread",
-        "The minute of each schedule becomes H: a minute that is drawn once from the job's id and"
-        " stays the same. The hours and days stay as they are.",
+        "The minute field of each schedule changes to H, a fixed minute derived from the job ID,"
+        " so the jobs start at different times. Hours and days do not change.",
         _spread,
     ),
 }

@@ -21,13 +21,16 @@ from croncord.web.format import instant
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
 
-KINDS: Final = (("blackout", "do not run in these times"), ("allowed", "run in these times only"))
+KINDS: Final = (
+    ("blackout", "Block runs at these times"),
+    ("allowed", "Allow runs only at these times"),
+)
 _MONTH = re.compile(r"(?:19[7-9]\d|20\d\d|21[0-8]\d)-(?:0[1-9]|1[0-2])")
 _SEPARATOR = re.compile(r"[\s,]+")
 _LISTS: Final = ("dates", "times")
 _TEXTS: Final = ("name", "kind", "description", "timezone", *_LISTS)
 _NAMES: Final = frozenset((*_TEXTS, "weekdays", "file", "value"))
-_TOO_LARGE: Final = "%s is larger than 2 MiB; `croncord calendar import` takes 16"
+_TOO_LARGE: Final = "%s is larger than 2 MiB; use `croncord calendar import` for up to 16 MiB"
 _SHOWN: Final = 3
 _COMING: Final = 12
 Typed = Mapping[str, Any]
@@ -129,7 +132,7 @@ class CalendarPages:
         name = typed["name"] if held is None else held["name"]
         try:
             if held is None and name in {it["name"] for it in await self._calendars.list(caller)}:
-                raise Invalid([FieldError("name", "a calendar of this name exists already")])
+                raise Invalid([FieldError("name", "a calendar with this name already exists")])
             if typed["file"] and typed["file"].size > FILES_BYTES_MAX:
                 raise Invalid([FieldError("file", _TOO_LARGE % typed["file"].filename)])
             if (await form_of(request)).get("then") == "look":
@@ -148,7 +151,7 @@ class CalendarPages:
             if error.status != 409:
                 raise
             return await self._show(request, error)
-        return see_other("/calendars", f"The calendar {name} is deleted.")
+        return see_other("/calendars", f"Calendar {name} deleted.")
 
     async def _put(
         self, caller: Caller, name: str, typed: Typed, held: Typed | None
@@ -180,7 +183,7 @@ class CalendarPages:
         ends = (instant(period["end"]) for period in saved["periods"])
         coming = next((end for end in ends if end is not None and end > now), None)
         month = f"?month={coming:%Y-%m}" if coming is not None else ""
-        note = f"The calendar {saved['name']} is saved."
+        note = f"Calendar {saved['name']} saved."
         return see_other(f"/calendar/{quote(saved['name'], safe='')}{month}", note)
 
     def _coming(self, spec: CalendarSpec) -> Iterator[Day]:

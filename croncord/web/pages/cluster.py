@@ -76,19 +76,23 @@ class ClusterPage:
     async def pause(self, request: web.Request) -> web.Response:
         """Stop all launching."""
         await self._frame.services.cluster.pause(auth.caller(request))
-        return see_other("/cluster", "Nothing new starts until somebody resumes.")
+        return see_other("/cluster", "Cluster paused. No new runs start until you resume it.")
 
     async def hold_level(self, request: web.Request) -> web.Response:
         """Keep the way back to the older release open."""
         await self._frame.services.level.hold(auth.caller(request))
-        return see_other("/cluster", "Every node can go back to the older release.")
+        return see_other(
+            "/cluster", "Feature level held. You can still roll nodes back to the older release."
+        )
 
     async def release_level(self, request: web.Request) -> web.Response:
         """Let the level rise once all nodes run the new release."""
         await self._frame.services.level.release(auth.caller(request))
-        return see_other("/cluster", "The upgrade ends by itself with the last node.")
+        return see_other(
+            "/cluster", "Hold released. The feature level rises once all nodes are upgraded."
+        )
 
     async def resume(self, request: web.Request) -> web.Response:
         """Launch again."""
         await self._frame.services.cluster.resume(auth.caller(request))
-        return see_other("/cluster", "Jobs start on schedule again.")
+        return see_other("/cluster", "Cluster resumed. Jobs run on schedule again.")

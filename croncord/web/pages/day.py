@@ -71,7 +71,7 @@ def hours_of(ahead: Mapping[str, Any], zone: str) -> list[Hour]:
         if most:
             minute = local + timedelta(minutes=part.index(most))
             busiest = f"{most:,} at {minute:%H:%M}"
-        label = f"{sum(part):,} launches, most: {busiest}" if most else "no launches"
+        label = f"{sum(part):,} runs, peak: {busiest}" if most else "no runs"
         found.append(
             Hour(at, f"{local:%a %H:%M}", sum(part), busiest, minute_strip(part, top, label=label))
         )

@@ -129,4 +129,4 @@ def _start(text: str) -> datetime | None:
     try:
         return instant(text)
     except ValueError:
-        raise Invalid([FieldError("since", f"{text[:64]!r} is not a time")]) from None
+        raise Invalid([FieldError("since", f"{text[:64]!r} is not a valid time")]) from None

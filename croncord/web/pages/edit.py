@@ -45,7 +45,7 @@ PRESETS = (
     ("Daily 02:30", "30 2 * * *"),
     ("Weekdays 08:00", "0 8 * * 1-5"),
     ("1st of the month", "0 4 1 * *"),
-    ("By hand only", "@manual"),
+    ("Manual only", "@manual"),
 )
 CROWD = 30
 """From so many launches in one minute on, the preview advises to spread them."""
@@ -133,7 +133,7 @@ class JobEditor:
                 return see_other(f"{job_path(job['name'], job['id'])}/run", _saved(job, typed))
             run = await self._frame.services.jobs.run(caller, job["id"])
             return see_other(
-                f"/runs/{run['id']}", f"{job['name']} is saved, and this is its first run."
+                f"/runs/{run['id']}", f"Job {job['name']} saved. This is its first run."
             )
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 
@@ -240,7 +240,7 @@ class JobEditor:
         except CronCordError as error:
             told = FieldError("", f"{sentence(error.message)} {error.hint}".strip())
             typed.problems = list(error.errors) if isinstance(error, Invalid) else [told]
-            trouble = Trouble(error.status, "Not tried", "")
+            trouble = Trouble(error.status, "Test run not started", "")
         if "X-Croncord-Live" in request.headers:
             context = {"trial": trial, "problems": typed.problems}
             return self._frame.fragment(request, "trial.html", context)

@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.domain.credentials import Role
 from croncord.service.caller import Caller
 from croncord.web import auth
+from croncord.web.format import job_state
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import NODES_SIZE
 from croncord.web.query import address, job_path
@@ -36,10 +37,10 @@ PLACES: tuple[tuple[str, str, Role], ...] = (
     ("Paused jobs", "/jobs?state=paused", "viewer"),
     ("Next 24 hours", "/day", "viewer"),
     ("Calendars", "/calendars", "viewer"),
-    ("Search output", "/logs", "viewer"),
+    ("Search logs", "/logs", "viewer"),
     ("Nodes", "/nodes", "viewer"),
     ("Cluster", "/cluster", "viewer"),
-    ("Audit", "/audit", "viewer"),
+    ("Audit log", "/audit", "viewer"),
     ("Settings", "/settings", "viewer"),
 )
 
@@ -70,7 +71,7 @@ class FindPage:
             answer = await self._frame.services.jobs.list(caller, q=typed, limit=_JOBS, stale=True)
             jobs, total = answer["items"], answer["total"]
         found = [
-            Place("Job", job["name"], job_path(job["name"], job["id"]), job["state"])
+            Place("Job", job["name"], job_path(job["name"], job["id"]), job_state(job))
             for job in jobs
         ]
         found += places

@@ -30,6 +30,8 @@ ZONE, NOTE = "croncord_zone", "croncord_note"
 _YEAR_SECONDS = 365 * 86400
 _NOTE_SECONDS = 60
 _OTHERS = 8
+_UPSTREAM_NAMED = 3
+_CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
 _INDENTATION = re.compile(r"^[ \t]+", re.MULTILINE)
 _ADDRESS = re.compile(
     r"""(\s(?:href|src|action|formaction|data-log|data-lines|content)="(?:0;url=)?)(/|{{(.*?)}})"""
@@ -259,7 +261,18 @@ def schedule_words(job: Mapping[str, Any]) -> str:
     """Say a job's schedule in English; `H` is drawn from the job's id."""
     schedule = tuple(schedule_list(job["schedule"]))
     target = job.get("target", {})  # what is coming up has none
-    return _words(schedule, job["id"], on_boot=target.get("on_boot", False))
+    on_boot = target.get("on_boot", False)
+    if schedule == ("@manual",) and not on_boot and "after" in job:
+        return _upstream_words(job) if job["after"] else "No schedule (runs on demand)"
+    return _words(schedule, job["id"], on_boot=on_boot)
+
+
+def _upstream_words(job: Mapping[str, Any]) -> str:
+    """Name the jobs that start this one: `After extract succeeds or cleanup fails`."""
+    named = [f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"][:_UPSTREAM_NAMED]]
+    if more := len(job["after"]) - len(named):
+        named.append(format.count(more, "more upstream job"))
+    return "After " + (" and " if job.get("after_mode") == "all" else " or ").join(named)
 
 
 _words = lru_cache(maxsize=20_000)(explain_all)

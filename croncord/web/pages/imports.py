@@ -18,21 +18,21 @@ from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame
 
 KINDS: Final = (
-    ("", "find out"),
-    ("crontab", "somebody's crontab"),
-    ("system-crontab", "a system crontab, with a user column"),
-    ("cronicle", "an export of Cronicle"),
-    ("dkron", "jobs of Dkron"),
-    ("toml", "a job file in TOML"),
-    ("json", "a job file in JSON"),
+    ("", "Detect automatically"),
+    ("crontab", "User crontab"),
+    ("system-crontab", "System crontab (with a user column)"),
+    ("cronicle", "Cronicle export"),
+    ("dkron", "Dkron jobs"),
+    ("toml", "Job file (TOML)"),
+    ("json", "Job file (JSON)"),
 )
 _TEXTS: Final = (
     *("text", "file", "kind", "user", "node", "cron", "timezone", "prefix"),
     *("tags", "labels"),
 )
 _LONGEST: Final = 500
-_TO_DO: Final = {"create": "new", "update": "changes", "unchanged": "there already"}
-_DONE: Final = {"create": "created", "update": "changed", "delete": "deleted"}
+_TO_DO: Final = {"create": "new", "update": "will be updated", "unchanged": "unchanged"}
+_DONE: Final = {"create": "created", "update": "updated", "delete": "deleted"}
 
 
 class ImportPage:
@@ -102,7 +102,10 @@ class ImportPage:
             "error": error,
             "errors": errors,
             "kinds": KINDS,
-            "crons": [("", "find out"), *((key, cron.name) for key, cron in CRONS.items())],
+            "crons": [
+                ("", "Detect automatically"),
+                *((key, cron.name) for key, cron in CRONS.items()),
+            ],
             "nodes": [(node["name"], node["name"]) for node in nodes],
             "zones": zone_names(),
             "jobs_max": JOBS_MAX,
@@ -138,6 +141,6 @@ def _take_upload(typed: dict[str, Any], upload: object) -> None:
     if upload.size > FILES_BYTES_MAX:
         raise Invalid(
             [FieldError("text", f"{upload.filename} is larger than 2 MiB")],
-            hint="The command line takes larger ones.",
+            hint="Use the CLI to import larger files.",
         )
     typed["text"], typed["file"] = decode_text(upload.data, "text"), upload.filename[:255]

@@ -75,14 +75,16 @@ class JobPage:
     async def pause(self, request: web.Request) -> web.Response:
         """Pause it and go back."""
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
-        return await _back(request, job, f"{job['name']} is paused: its ticks are skipped.")
+        return await _back(
+            request, job, f"Job {job['name']} paused. Its scheduled runs will be skipped."
+        )
 
     async def resume(self, request: web.Request) -> web.Response:
         """Resume it and go back."""
         job = await self._frame.services.jobs.resume(
             auth.caller(request), request.match_info["job"]
         )
-        return await _back(request, job, f"{job['name']} runs on schedule again.")
+        return await _back(request, job, f"Job {job['name']} resumed.")
 
     async def delete(self, request: web.Request) -> web.Response:
         """Delete it; with the box ticked what runs is killed too."""
@@ -91,7 +93,7 @@ class JobPage:
         await self._frame.services.jobs.delete(
             auth.caller(request), ref, kill=bool(post.get("kill"))
         )
-        return see_other("/jobs", f"{ref} is deleted. Its past runs stay in the list of runs.")
+        return see_other("/jobs", f"Job {ref} deleted. Its run history is kept.")
 
 
 def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:
@@ -113,5 +115,5 @@ def target_words(target: Mapping[str, Any]) -> str:
     labels = ", ".join(f"{name}={value}" for name, value in target["labels"].items())
     where = ", ".join(target["nodes"]) or ("any node" if not labels else "nodes")
     if labels:
-        where += f" labelled {labels}"
-    return f"every node of: {where}" if target["every_node"] else where
+        where += f" labeled {labels}"
+    return f"every matching node ({where})" if target["every_node"] else where

@@ -49,7 +49,7 @@ class JobAddressesPage:
         job = await self._frame.services.jobs.get(caller, ref)
         await self._addresses.withdraw(caller, ref, request.match_info["address"])
         page = f"{job_path(job['name'], job['id'])}/addresses"
-        return see_other(page, "The address is withdrawn: it is worth nothing any more.")
+        return see_other(page, "URL revoked. It no longer works.")
 
     async def _page(
         self,

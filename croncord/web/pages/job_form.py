@@ -113,11 +113,13 @@ def take_file(typed: Typed, data: bytes, filename: str) -> None:
     if data.startswith(codecs.BOM_UTF8):
         typed.notes.append(f"The byte order mark at the start of {filename} was removed.")
     elif data != text.encode():
-        typed.notes.append(f"{filename} was UTF-16 and is kept as UTF-8.")
+        typed.notes.append(f"{filename} was converted from UTF-16 to UTF-8.")
     if breaks and "\r\n" not in tidy:
-        typed.notes.append(f"{breaks:,} Windows line ends (CRLF) of {filename} became LF.")
+        typed.notes.append(
+            f"{breaks:,} Windows line endings (CRLF) in {filename} were converted to LF."
+        )
     elif breaks:
-        typed.notes.append(f"Some lines of {filename} end in CRLF, others in LF; they were kept.")
+        typed.notes.append(f"{filename} mixes CRLF and LF line endings. They were not converted.")
     typed.values["script"] = tidy
 
 
@@ -201,7 +203,7 @@ def _variables(text: str) -> dict[str, str]:
         except ValueError as error:
             raise ValueError(f"line {number}: {error}") from None
         if name in found:
-            raise ValueError(f"line {number}: {name} stands there twice")
+            raise ValueError(f"line {number}: {name} is defined twice")
         found[name] = bare(value)
     return found
 

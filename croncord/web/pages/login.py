@@ -99,7 +99,7 @@ class Door:
         password = str(post.get("password", ""))
         try:
             if password != str(post.get("password_again", password)):
-                raise Invalid([FieldError("password_again", "the two passwords differ")])
+                raise Invalid([FieldError("password_again", "the passwords do not match")])
             _, cookie = await self._frame.services.access.set_up(
                 secret, name, password, auth.address_of(request)
             )
@@ -149,8 +149,8 @@ class Door:
             if post.get("everywhere"):
                 raise
             note = (
-                "You are signed out in this browser. The cluster could not be told: a copy of the "
-                "cookie would be good until it expires."
+                "You are signed out in this browser. The session could not be revoked in the cluster, "
+                "so a copy of the session cookie would stay valid until it expires."
             )
         response = see_other("/login", note)
         auth.end_session(request, response)

@@ -110,7 +110,7 @@ class LogSearch:
     async def _scopes(self, caller: Caller, query: Mapping[str, str]) -> list[Scope]:
         """Return this run, its job, and all, as far as the address names them."""
         job, run = query.get("job", "").strip(), query.get("run", "")
-        scopes = [("Everything", {"job": "", "run": ""})]
+        scopes = [("All jobs", {"job": "", "run": ""})]
         if run:
             try:
                 job = str((await self._frame.services.runs.get(caller, run, stale=True))["job"])

@@ -108,31 +108,34 @@ class NodePages:
         changed = await self._frame.services.cluster.set_draining(
             auth.caller(request), wanted, draining=draining
         )
-        does = "no new runs; what runs there goes on" if draining else "runs again"
+        nodes = count(changed, "node")
+        note = f"Draining {nodes}. Current runs continue." if draining else f"Resumed {nodes}."
         return see_other(
             address("/nodes", wanted._asdict(), state=""),  # theirs is another one now
-            f"{count(changed, 'node gets', 'nodes get')} {does}.",
+            note,
         )
 
     async def drain_one(self, request: web.Request) -> web.Response:
         """Give the node no new runs."""
         name = request.match_info["name"]
         await self._frame.services.cluster.drain(auth.caller(request), name)
-        note = f"{name} gets no new runs; what runs there goes on."
+        note = f"Draining {name}. It gets no new runs, and its current runs continue."
         return see_other(await _list_before(request), note)
 
     async def undrain_one(self, request: web.Request) -> web.Response:
         """Give the node runs again."""
         name = request.match_info["name"]
         await self._frame.services.cluster.undrain(auth.caller(request), name)
-        return see_other(await _list_before(request), f"{name} gets runs again.")
+        return see_other(await _list_before(request), f"Resumed {name}. It accepts new runs again.")
 
     async def remove(self, request: web.Request) -> web.Response:
         """Take the node out of the cluster."""
         name = request.match_info["name"]
         force = (await form_of(request)).get("force") == "on"
         await self._frame.services.membership.remove(auth.caller(request), name, force=force)
-        return see_other("/nodes", f"{name} is no longer a member; its disk is not taken back.")
+        return see_other(
+            "/nodes", f"Node {name} removed. It can rejoin only with an empty data directory."
+        )
 
 
 async def _list_before(request: web.Request) -> str:

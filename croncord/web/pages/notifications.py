@@ -19,8 +19,8 @@ HERE: Final = "/settings/notifications"
 _KEPT: Final = ("name", "kind", "chat", "to", "command", "body")
 _SECURITY: Final = (
     ("starttls", "STARTTLS"),
-    ("tls", "TLS from the start"),
-    ("none", "None: in the clear"),
+    ("tls", "Implicit TLS"),
+    ("none", "None (unencrypted)"),
 )
 _SMTP_TYPED: Final = ("host", "port", "security", "sender", "username")
 Post = Mapping[str, Any]
@@ -101,7 +101,7 @@ class NotificationPages:
             await self._notifications.put_channel(auth.caller(request), name, fields)
         except Invalid as error:
             return await self._show(request, section="channels", error=error, typed=post)
-        return see_other(f"{HERE}#channels", f"The channel {name} is set.")
+        return see_other(f"{HERE}#channels", f"Channel {name} saved.")
 
     async def test_channel(self, request: web.Request) -> web.Response:
         """Send a test."""
@@ -109,12 +109,15 @@ class NotificationPages:
         made = await self._notifications.test(auth.caller(request), name)
         attempts = made["attempts"]
         if not attempts:
-            told = f"A test is on its way to {name}."
+            told = f"Test notification queued for {name}."
         elif said := attempts[-1]["error"]:
-            error = Conflict(f"{name} did not take the test: {said}", hint="It is tried again.")
+            error = Conflict(
+                f"could not deliver the test notification to {name}: {said}",
+                hint="Delivery will be retried.",
+            )
             return await self._show(request, section="channels", error=error)
         else:
-            told = f"{name} took the test: {attempts[-1]['answer'] or 'no answer'}"
+            told = f"Test notification delivered to {name}: {attempts[-1]['answer'] or 'empty response'}"
         return see_other(HERE, told)
 
     async def delete_channel(self, request: web.Request) -> web.Response:
@@ -126,7 +129,7 @@ class NotificationPages:
             if error.status != 409:
                 raise
             return await self._show(request, section="channels", error=error)
-        return see_other(f"{HERE}#channels", f"The channel {name} is deleted.")
+        return see_other(f"{HERE}#channels", f"Channel {name} deleted.")
 
     async def set_settings(self, request: web.Request) -> web.Response:
         """Replace the cluster's own settings; what is secret stays unless it is typed."""
@@ -135,7 +138,7 @@ class NotificationPages:
             await self._notifications.put_settings(caller, _settings_from(post))
         except Invalid as error:
             return await self._show(request, section="settings", error=error, typed=post)
-        return see_other(f"{HERE}#settings", "The settings are saved.")
+        return see_other(f"{HERE}#settings", "Settings saved.")
 
 
 def _as_typed(settings: dict[str, Any], post: Any) -> dict[str, Any]:
@@ -164,7 +167,7 @@ def _settings_from(post: Any) -> dict[str, Any]:
     """Return the fields of the settings' form. Raises Invalid."""
     port = _text(post, "smtp.port") or "587"
     if not (port.isascii() and port.isdecimal()) or len(port) > 5:
-        raise Invalid([FieldError("smtp.port", f"{port[:16]!r} is not a port")])
+        raise Invalid([FieldError("smtp.port", f"{port[:16]!r} is not a valid port")])
     smtp: dict[str, Any] = {
         "host": _text(post, "smtp.host"),
         "port": int(port),

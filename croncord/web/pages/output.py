@@ -79,7 +79,7 @@ def _ended(output: Output) -> str:
     """Say how the attempt ended."""
     run = output.run
     if output.is_open or run["attempt"] != output.key.attempt:
-        return "Ended"
+        return "Finished"
     exit_code = run["exit_code"]
     return look(run["state"]).word + (f", exit {exit_code}" if exit_code else "")
 

@@ -12,11 +12,11 @@ SPARE: Final = 3
 KINDS: Final = (
     ("text", "Text"),
     ("number", "Number"),
-    ("choice", "One of the choices"),
-    ("boolean", "Yes or no"),
+    ("choice", "Choice"),
+    ("boolean", "Boolean"),
     ("date", "Date"),
     ("secret", "Secret"),
-    ("file", "File"),
+    ("file", "Input file"),
 )
 _TEXTS: Final = ("name", "title", "default", "pattern")
 _ROW: Final = (*_TEXTS, "choices", "by_schedule")

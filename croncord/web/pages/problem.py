@@ -23,7 +23,9 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
         back = request.path_qs if request.method == "GET" else "/"
         sign_in = f"/login?next={quote(back, safe='/')}" if back != "/" else "/login"
         if _may_be_signed_in(request):
-            return await frame.page(request, "go_on.html", {"next": sign_in, "title": "One moment"})
+            return await frame.page(
+                request, "go_on.html", {"next": sign_in, "title": "Redirecting"}
+            )
         return see_other(sign_in)
     again = await _again(request) if problem.status in {503, 504} else None
     context = {

@@ -30,7 +30,7 @@ def grants_from(text: str) -> list[dict[str, Any]]:
         words = words_in(said["tags"]) if said else []
         if said is None or not words:
             message = (
-                f"line {number} is not like `operator: team-a, team-b`, `viewer: *` or "
+                f"line {number} is not a valid grant; use a format such as `operator: team-a, team-b`, `viewer: *` or "
                 "`operator: team-a; as deploy; on team=a`"
             )
             raise Invalid([FieldError("grants", message)])

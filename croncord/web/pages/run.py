@@ -17,6 +17,9 @@ from croncord.web.pages.log_window import read_window, wanted_lines
 from croncord.web.pages.output import wanted_attempt
 from croncord.web.query import address, job_path
 
+_SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})
+"""Shown only in the collapsed scheduler details."""
+
 
 class Step(NamedTuple):
     """Something that happened to the run, or is expected to."""
@@ -75,6 +78,7 @@ class RunPage:
             "may_live": is_open or (run["state"], run["reason"]) == ("lost", "node_down"),
             "attempt": attempt,
             "steps": list(steps(run)),
+            "scheduler_steps": list(steps(run, with_scheduler=True)),
             "kill_steps": list(kill_steps(run)),
             "window": window,
             "files": await self._files(request, run, attempt),
@@ -92,14 +96,14 @@ class RunPage:
         """Let it start, as the second person."""
         approvals = self._frame.services.approvals
         run = await approvals.approve(auth.caller(request), request.match_info["run"])
-        return see_other(f"/runs/{run['id']}", "The run is approved.")
+        return see_other(f"/runs/{run['id']}", "Run approved.")
 
     async def refuse(self, request: web.Request) -> web.Response:
         """End it, as the second person."""
         approvals, form = self._frame.services.approvals, await form_of(request)
         note = str(form.get("note", "")).strip()
         run = await approvals.refuse(auth.caller(request), request.match_info["run"], note)
-        return see_other(f"/runs/{run['id']}", "The run is refused.")
+        return see_other(f"/runs/{run['id']}", "Run rejected.")
 
     async def rerun(self, request: web.Request) -> web.Response:
         """Run its job again and go to the new run; ask, if the job wants other values by now."""
@@ -110,7 +114,7 @@ class RunPage:
             old = await runs.get(caller, request.match_info["run"])
             form = f"{job_path(old['job'], old['job_id'])}/run"
             return see_other(address(form, {}, run=old["id"]), sentence(error.message))
-        return see_other(f"/runs/{run['id']}", "This is the new run.")
+        return see_other(f"/runs/{run['id']}", "New run created.")
 
     async def _files(
         self, request: web.Request, run: Mapping[str, Any], attempt: int
@@ -137,20 +141,21 @@ class RunPage:
             return None
 
 
-def steps(run: Mapping[str, Any]) -> Iterator[Step]:
+def steps(run: Mapping[str, Any], *, with_scheduler: bool = False) -> Iterator[Step]:
     """Yield the steps of a run's way, each with what it took since the one before."""
     is_open = run["state"] in OPEN_STATES
-    past = [("Due", run["due_at"]), ("Decided", run["decided_at"])]
+    past = [("Scheduled", run["due_at"])]
     past += [
         (word, run[name])
         for word, name in (
+            ("Created", "decided_at"),
             ("Assigned", "assigned_at"),
             ("Claimed", "claimed_at"),
             ("Started", "started_at"),
-            ("Given up as lost", "lost_at"),
-            ("Its node is back", "reconnected_at"),
+            ("Marked as lost", "lost_at"),
+            ("Node reconnected", "reconnected_at"),
         )
-        if run[name]
+        if run[name] and (with_scheduler or name not in _SCHEDULER_TIMES)
     ]
     past.sort(key=lambda step: step[1])
     before = None
@@ -158,14 +163,16 @@ def steps(run: Mapping[str, Any]) -> Iterator[Step]:
         remark = "" if before is None else _since(before, at)
         if word == "Assigned" and run["node"]:
             remark = f"to {run['node']}, {remark}".removesuffix(", ")
-        yield Step(word, at, remark, "mute" if word == "Due" else "run" if is_open else "ok")
+        yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
         before = at
     if run["finished_at"]:
         tone = "ok" if run["state"] == "succeeded" else "bad" if _is_bad(run) else "warn"
-        yield Step("Ended", run["finished_at"], _since(before, run["finished_at"]), tone)
+        yield Step("Finished", run["finished_at"], _since(before, run["finished_at"]), tone)
     elif is_open:
         is_running = run["state"] == "running"
-        yield Step("Running" if is_running else "Ends", None, "", "run" if is_running else "mute")
+        yield Step(
+            "Running" if is_running else "Not started", None, "", "run" if is_running else "mute"
+        )
 
 
 def kill_steps(run: Mapping[str, Any]) -> Iterator[Step]:
@@ -174,25 +181,27 @@ def kill_steps(run: Mapping[str, Any]) -> Iterator[Step]:
     if not kill:
         return
     by = f"by {person(kill['by'])}" if kill["by"] else kill["reason"].replace("_", " ")
-    yield Step("Kill asked for", kill["requested_at"], by, "warn")
+    yield Step("Kill requested", kill["requested_at"], by, "warn")
     grace = kill["grace_seconds"]
     if kill["signalled_at"]:
-        left = "" if kill["confirmed_at"] else f"KILL follows after {grace} s"
-        yield Step("TERM sent", kill["signalled_at"], left, "warn")
+        left = "" if kill["confirmed_at"] else f"SIGKILL follows after {grace} s"
+        yield Step("SIGTERM sent", kill["signalled_at"], left, "warn")
     elif run["state"] == "lost" or not run["finished_at"]:
         where = run["node"] or "the cluster"
-        yield Step("TERM", None, f"stored, and delivered as soon as {where} answers", "mute")
+        yield Step("SIGTERM", None, f"will be sent as soon as {where} responds", "mute")
     if kill["confirmed_at"]:
         left = kill["survivors"]
-        words = f"still alive: {', '.join(map(str, left))}" if left else "no process is left"
+        words = (
+            f"PIDs still running: {', '.join(map(str, left))}" if left else "no processes remain"
+        )
         yield Step(
-            "Confirmed gone" if not left else "Not gone",
+            "Stopped" if not left else "Not stopped",
             kill["confirmed_at"],
             words,
             "bad" if left else "ok",
         )
     elif run["state"] == "lost" or not run["finished_at"]:
-        yield Step("Gone", None, "waiting for the proof", "mute")
+        yield Step("Stopping", None, "waiting for the node to confirm", "mute")
 
 
 def _since(before: str | None, at: str) -> str:

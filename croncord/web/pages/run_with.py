@@ -114,7 +114,7 @@ class RunWithPage:
             caller, part, environment={**earlier, **values}, parameters=said, files=files
         )
         return see_other(
-            f"/flows/{run['id']}", f"{run['job']} runs again; what waits for it follows."
+            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will follow."
         )
 
     async def _form(
@@ -170,7 +170,12 @@ def _require_all(lacking: list[str]) -> None:
         fields = [
             _PARAMETER + name.removeprefix(_PARAMETER).removeprefix(SECRET) for name in lacking
         ]
-        raise Invalid([FieldError(field, "was not kept: give it again") for field in fields])
+        raise Invalid(
+            [
+                FieldError(field, "was not preserved during sign-in; enter it again")
+                for field in fields
+            ]
+        )
 
 
 def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:

@@ -23,7 +23,11 @@ _WORDS: dict[str, dict[str, str]] = {
     "reason": {reason: reason_words(reason) for reason in Reason},
     "trigger": {trigger: TRIGGERS[trigger] for trigger in Trigger},
     "node": {},
-    "skipped": {"": "not of paused jobs", "series": "all", "none": "none"},
+    "skipped": {
+        "": "Skipped: unless paused",
+        "series": "Skipped: show all",
+        "none": "Skipped: hide all",
+    },
 }
 
 

@@ -81,14 +81,14 @@ class SavedViewPages:
             await self._frame.services.views.put(auth.caller(request), listing, name, query)
         except (Invalid, Conflict) as error:
             return await self._page(request, fields, error)
-        return see_other(view_path(listing, query), f"Saved as {name}.")
+        return see_other(view_path(listing, query), f"View {name} saved.")
 
     async def forget(self, request: web.Request) -> web.Response:
         """Forget it and stay."""
         fields = await _texts(request)
         listing, name = _listing(fields), fields.get("name", "")
         await self._frame.services.views.delete(auth.caller(request), listing, name)
-        return see_other(address("/views", {}, listing=listing), f"{name} is forgotten.")
+        return see_other(address("/views", {}, listing=listing), f"View {name} deleted.")
 
     async def _page(
         self, request: web.Request, fields: Mapping[str, str], error: CronCordError | None = None
@@ -117,7 +117,7 @@ class SavedViewPages:
 def _listing(fields: Mapping[str, str]) -> str:
     listing = fields.get("listing", "jobs")
     if listing not in _PARAMETERS:
-        raise NotFound(f"there are views of jobs and of runs, none of {listing[:64]!r}")
+        raise NotFound(f"saved views exist only for jobs and runs, not for {listing[:64]!r}")
     return listing
 
 

@@ -27,7 +27,7 @@ _LASTS: Final = (
     ("1", "1 day"),
     ("30", "30 days"),
     ("90", "90 days"),
-    ("365", "A year"),
+    ("365", "1 year"),
 )
 _KEPT: Final = ("name", "role", "grants", "tags", "expires", "limits", "scope")
 Post = Mapping[str, Any]
@@ -124,7 +124,7 @@ class SettingsPages:
         except (Invalid, Conflict, Throttled) as error:
             return await self._show(request, section="you", error=error)
         response = see_other(
-            "/settings#you", "Your password is changed. Your other sessions have ended."
+            "/settings#you", "Password changed. Your other sessions were signed out."
         )
         auth.begin_session(request, response, cookie)
         return response
@@ -135,7 +135,7 @@ class SettingsPages:
         """Create a user."""
         fields = {"name": _text(post, "name"), "password": str(post.get("password", ""))}
         user = await self._services.people.create_user(caller, fields | reach_from(post))
-        return f"{user['name']} may sign in now."
+        return f"User {user['name']} created."
 
     async def show_user(self, request: web.Request) -> web.Response:
         """Show the form of a user."""
@@ -153,22 +153,22 @@ class SettingsPages:
             await self._services.people.change_user(caller, user["name"], fields)
         except Invalid as error:
             return await self._user(request, user, error=error, typed=typed)
-        return see_other("/settings#users", f"{user['name']} is changed.")
+        return see_other("/settings#users", f"User {user['name']} updated.")
 
     async def remove_user(self, caller: Caller, post: Post) -> str:
         """Remove a user."""
         await self._services.people.remove_user(caller, str(post["name"]))
-        return f"{post['name']} is removed; their sessions have ended."
+        return f"User {post['name']} removed and signed out."
 
     async def sign_out_user(self, caller: Caller, post: Post) -> str:
         """End a user's sessions."""
         await self._services.people.end_sessions(caller, str(post["name"]))
-        return f"{post['name']} is signed out everywhere."
+        return f"User {post['name']} signed out of all sessions."
 
     async def sign_everybody_out(self, request: web.Request) -> web.Response:
         """End all sessions, also the one of who asks."""
         await self._services.people.end_all_sessions(auth.caller(request))
-        response = see_other("/login", "Everybody is signed out, you too.")
+        response = see_other("/login", "All users were signed out, including you.")
         auth.end_session(request, response)
         return response
 
@@ -177,7 +177,9 @@ class SettingsPages:
         users = await self._services.people.users(auth.caller(request), limit=SHOWN_MAX)
         user = next((it for it in users["items"] if it["name"] == name), None)
         if user is None:
-            raise NotFound(f"no user is named {name[:128]!r}", hint="See the settings.")
+            raise NotFound(
+                f"user {name[:128]!r} not found", hint="The Settings page lists all users."
+            )
         return dict(user)
 
     async def _user(
@@ -233,7 +235,7 @@ class SettingsPages:
     async def revoke_token(self, caller: Caller, post: Post) -> str:
         """Revoke a token."""
         await self._services.people.revoke_token(caller, str(post["id"]))
-        return "The token is revoked."
+        return "Token revoked."
 
     # Secrets and limits
 
@@ -245,17 +247,15 @@ class SettingsPages:
             "all_jobs": bool(post.get("all_jobs")),
         }
         secret = await self._services.secrets.put(caller, _text(post, "name"), fields)
-        whom = f"jobs with {' or '.join(secret['tags'])}" if secret["tags"] else "all jobs"
-        return (
-            f"The secret {secret['name']} is set, for {whom}. Runs that begin from now on get it."
-        )
+        whom = f"jobs tagged {' or '.join(secret['tags'])}" if secret["tags"] else "all jobs"
+        return f"Secret {secret['name']} saved for {whom}. New runs will use this value."
 
     async def delete_secret(self, caller: Caller, post: Post) -> str:
         """Delete a secret."""
         await self._services.secrets.delete(
             caller, str(post["name"]), force=bool(post.get("force"))
         )
-        return f"The secret {post['name']} is deleted."
+        return f"Secret {post['name']} deleted."
 
     async def set_limits(self, caller: Caller, post: Post) -> str:
         """Replace the limits per label."""
@@ -265,17 +265,17 @@ class SettingsPages:
             if not line.strip():
                 continue
             if not label.strip() or not (count.isascii() and count.isdecimal()) or len(count) > 7:
-                message = f"line {number} is not like `gpu=a100 2`"
+                message = f"line {number} must be a label and a limit, such as `gpu=a100 2`"
                 raise Invalid([FieldError("limits", message)])
             limits[label.strip()] = int(count)
         await self._services.cluster.set_label_limits(caller, limits)
-        return "The limits are set."
+        return "Limits saved."
 
 
 def _password_change(post: Post) -> dict[str, str]:
     fields = {name: str(post.get(name, "")) for name in ("current_password", "password")}
     if post.get("password_again") != fields["password"]:
-        raise Invalid([FieldError("password_again", "the two passwords differ")])
+        raise Invalid([FieldError("password_again", "the passwords do not match")])
     return fields
 
 

@@ -30,7 +30,8 @@ class VersionPage:
         version = next((it for it in kept if it["version"] == number), None)
         if version is None:
             raise NotFound(
-                f"version {number} of {job['name']!r} is not kept", hint="See the job's versions."
+                f"version {number} of {job['name']!r} was not found",
+                hint="The job's page lists the retained versions.",
             )
         context = {
             "job": job,
@@ -51,5 +52,5 @@ class VersionPage:
             number,
             if_match=int(seen) if seen.isdecimal() else None,
         )
-        note = f"Version {number} is the current one again, as version {job['version']}."
+        note = f"Version {number} restored as version {job['version']}."
         return see_other(job_path(job["name"], job["id"]), note)

@@ -40,7 +40,7 @@ function startScript(form) {
 
   const describe = () => {
     const [first, ...rest] = text.value.trimEnd().split("\n");
-    const runs = first.startsWith("#!") ? `runs under ${first.slice(2).trim()}` : "no #! line: runs under /bin/bash";
+    const runs = first.startsWith("#!") ? `runs with ${first.slice(2).trim()}` : "no #! line: runs with /bin/bash";
     facts.textContent = `${rest.length + 1} line${rest.length ? "s" : ""}, ${runs}`;
   };
 
@@ -53,14 +53,14 @@ function startScript(form) {
       const breaks = content.split("\r\n").length - 1;
       text.value = content.replace("\ufeff", "");
       file.value = "";
-      const notes = [`${source.name} is in the box above; nothing is saved yet.`];
+      const notes = [`${source.name} is loaded in the editor but not saved.`];
       if (content.startsWith("\ufeff")) notes.push("Its byte order mark was removed.");
-      if (breaks) notes.push(`${breaks} Windows line ends (CRLF) became LF.`);
+      if (breaks) notes.push(`${breaks} Windows line endings were converted to LF.`);
       hint.textContent = notes.join(" ");
       text.dispatchEvent(new Event("input", { bubbles: true }));
     } catch (error) {
       const why = error instanceof RangeError ? "larger than 1 MiB" : "not UTF-8 text";
-      hint.textContent = `${source.name} is ${why} and will be refused.`;
+      hint.textContent = `${source.name} is ${why} and will be rejected.`;
     }
   }
 
@@ -94,7 +94,7 @@ function startAnswers(form) {
       if (!response.ok || response.redirected) throw new Error(response.statusText);
       box.innerHTML = await response.text();
     } catch {
-      box.textContent = "There was no answer. Try again in a moment.";
+      box.textContent = "No response. Try again in a moment.";
     }
     box.hidden = false;
     box.scrollIntoView({ block: "nearest" });

@@ -45,8 +45,8 @@ function element(tag, ...children) {
 function showList() {
   const rows = targets().map((it) => [it.dataset.key, words(it)]);
   if (document.querySelector("[data-live-rows]")) rows.push(["j", "Next row"], ["k", "Previous row"]);
-  if (document.querySelector("[data-live-rows] [type=checkbox]")) rows.push(["x", "Select the row"]);
-  rows.push(["Ctrl K", "Go to anything"], ["?", "This list"]);
+  if (document.querySelector("[data-live-rows] [type=checkbox]")) rows.push(["x", "Select row"]);
+  rows.push(["Ctrl K", "Go to anything"], ["?", "Show shortcuts"]);
   const caps = (keys) => keys.split(" ").map((key) => element("kbd", key));
   const dialog = document.getElementById("keys");
   const list = rows.flatMap(([keys, text]) => [element("dt", ...caps(keys)), element("dd", text)]);
