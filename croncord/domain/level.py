@@ -33,6 +33,15 @@ def since(level: int, *values: str) -> msgspec.Meta:
     return msgspec.Meta(extra={"level": level, "values": values})
 
 
+def reworded(level: int, text: str, *, before: str) -> str:
+    """Return `text` from feature level 4 on, and below it the wording of the older releases.
+
+    Refusals, run records, notifications and audit entries are stored, so their text must be the same
+    on every node.
+    """
+    return text if level >= 4 else before
+
+
 _Marked = tuple[str, Any, int, tuple[str, ...]]
 """A field that may need a level, or hold structs with such fields: name, default, level, values."""
 

@@ -54,9 +54,16 @@ def rotate_token(state: ClusterState, command: RotateToken) -> Outcome:
 def put_user(state: ClusterState, command: PutUser) -> Outcome:
     """Create or replace a user."""
     if command.expect_new and command.user.name in state.users:
-        return refuse("conflict", f"a user named {command.user.name!r} exists already", "name")
+        return refuse(
+            "conflict",
+            f"user {command.user.name!r} already exists",
+            "name",
+            before=f"a user named {command.user.name!r} exists already",
+        )
     if command.must_exist and command.user.name not in state.users:
-        return refuse("not_found", "the user was removed meanwhile")
+        return refuse(
+            "not_found", "the user no longer exists", before="the user was removed meanwhile"
+        )
     state.users[command.user.name] = command.user
     return Outcome(command.user)
 
@@ -66,7 +73,12 @@ def admit_user(state: ClusterState, command: AdmitUser) -> Outcome:
     user = state.user_with(command.account)
     if user is None:
         if command.name in state.users:
-            return refuse("conflict", f"the name {command.name!r} is somebody else's here", "name")
+            return refuse(
+                "conflict",
+                f"the user name {command.name!r} belongs to another account",
+                "name",
+                before=f"the name {command.name!r} is somebody else's here",
+            )
         user = User(
             name=command.name,
             role=command.role,
@@ -83,9 +95,16 @@ def change_password(state: ClusterState, command: ChangePassword) -> Outcome:
     """Replace the password, if it is still the one that was known."""
     user = state.users.get(command.name)
     if user is None:
-        return refuse("not_found", "the user was removed meanwhile")
+        return refuse(
+            "not_found", "the user no longer exists", before="the user was removed meanwhile"
+        )
     if user.password != command.known:
-        return refuse("conflict", "the password was changed meanwhile", "current_password")
+        return refuse(
+            "conflict",
+            "the password was changed by another request",
+            "current_password",
+            before="the password was changed meanwhile",
+        )
     changed = msgspec.structs.replace(user, password=command.password)
     state.users[command.name] = changed
     return Outcome(changed)
@@ -144,5 +163,9 @@ def use_link(state: ClusterState, command: UseLink) -> Outcome:
     """Spend a link."""
     link = state.links.pop(command.sha256, None)
     if link is None or link.expires_at <= command.at:
-        return refuse("not_found", "the link was used already or has expired")
+        return refuse(
+            "not_found",
+            "the sign-in link has expired or was already used",
+            before="the link was used already or has expired",
+        )
     return Outcome(link)

@@ -10,6 +10,7 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.domain.level import reworded
 from croncord.domain.model import Job
 from croncord.domain.notification import Delivery, Kind, Notice, Watch
 from croncord.domain.notify_rules import channels_of, judge, kinds_of, started_anew
@@ -93,8 +94,10 @@ def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> N
     told += [f"{secret.name}: a secret" for secret in run.secrets]
     values = f" with {', '.join(told)}" if told else ""
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
-    detail = (
-        f"{run.by or 'Somebody'} asked for it{values[:_DETAIL_CHARACTERS]}; it waits until {until}."
+    detail = reworded(
+        state.level,
+        f"{run.by or 'A user'} requested this run{values[:_DETAIL_CHARACTERS]}. The request expires at {until}.",
+        before=f"{run.by or 'Somebody'} asked for it{values[:_DETAIL_CHARACTERS]}; it waits until {until}.",
     )
     notice = msgspec.structs.replace(_of_row(run, job, at, kind="approval"), detail=detail)
     tell(state, job, notice, at)
@@ -127,7 +130,7 @@ def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -
 def begin_anew(state: ClusterState, at: datetime) -> None:
     """Make a backup's state one to begin with: what waited is old news, silence counts from now."""
     for delivery in [*state.deliveries.values()]:
-        finish(state, delivery, at, dropped="the cluster began anew with a backup")
+        finish(state, delivery, at, dropped="the cluster was restored from a backup")
     for job_id, watch in [*state.watches.items()]:
         since = at if watch.since is not None else None
         fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={})
@@ -178,7 +181,8 @@ def post(state: ClusterState, key: str, channel: str, notice: Notice, at: dateti
     state.deliveries[key] = delivery
     while len(state.deliveries) > PENDING_MAX:
         oldest = state.deliveries[next(iter(state.deliveries))]
-        finish(state, oldest, at, dropped=f"more than {PENDING_MAX} notices were waiting")
+        queued = reworded(state.level, "notifications were queued", before="notices were waiting")
+        finish(state, oldest, at, dropped=f"more than {PENDING_MAX} {queued}")
     return delivery
 
 

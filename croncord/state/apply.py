@@ -5,6 +5,7 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Any
 
+from croncord.domain.level import reworded
 from croncord.state import (
     access_apply,
     access_commands,
@@ -19,6 +20,7 @@ from croncord.state import (
     flows_apply,
     job_addresses_apply,
     jobs_apply,
+    kills_apply,
     later_runs_apply,
     level_apply,
     nodes_apply,
@@ -61,8 +63,8 @@ HANDLERS: MappingProxyType[type, Handler] = MappingProxyType(
         commands.ReconnectRuns: reconnecting.reconnect_runs,
         commands.FinishRuns: runs_apply.finish_runs,
         commands.CloseLogs: outputs_apply.close_logs,
-        commands.RequestKill: runs_apply.request_kill,
-        commands.ReportKill: runs_apply.report_kill,
+        commands.RequestKill: kills_apply.request_kill,
+        commands.ReportKill: kills_apply.report_kill,
         commands.MarkNodes: nodes_apply.mark_nodes,
         commands.PutNode: nodes_apply.put_node,
         commands.DrainNode: nodes_apply.drain_node,
@@ -118,4 +120,8 @@ def apply(state: ClusterState, command: commands.AnyCommand) -> Outcome:
     """
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
-    return HANDLERS[type(command)](state, command)
+    outcome = HANDLERS[type(command)](state, command)
+    if outcome.refusal is None or not outcome.old_message:
+        return outcome
+    message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)
+    return refuse(outcome.refusal.code, message, outcome.refusal.field)

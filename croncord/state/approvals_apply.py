@@ -44,17 +44,33 @@ def decide_approval(state: ClusterState, command: DecideApproval) -> Outcome:
     """Let the run start, or end it as skipped; the value is the run. The same word twice is one."""
     run = state.run(command.run_id)
     if run is None or run.approval is None:
-        return refuse("conflict", "the run waits for no approval")
+        return refuse(
+            "conflict",
+            "the run is not waiting for approval",
+            before="the run waits for no approval",
+        )
     was_refused = run.reason is Reason.REFUSED
     if run.approval.by if command.is_approved else was_refused:
         return Outcome(run)
     if not run.awaits_approval:
         how = "approved" if run.approval.by else "refused" if was_refused else str(run.state)
-        return refuse("conflict", f"the run was {how} already")
+        return refuse(
+            "conflict",
+            f"the run was already {'rejected' if how == 'refused' else how}",
+            before=f"the run was {how} already",
+        )
     if command.at >= run.approval.until:
-        return refuse("conflict", "the run has waited too long: start it again")
+        return refuse(
+            "conflict",
+            "the approval request has expired; start the run again",
+            before="the run has waited too long: start it again",
+        )
     if command.is_approved and command.by == run.approval.asked_by:
-        return refuse("forbidden", "who started a run cannot approve it: somebody else has to")
+        return refuse(
+            "forbidden",
+            "you cannot approve a run that you started; ask another user",
+            before="who started a run cannot approve it: somebody else has to",
+        )
     together = [
         each
         for each in state.runs_of_job(run.job_id)

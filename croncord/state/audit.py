@@ -14,6 +14,7 @@ import msgspec
 
 from croncord.domain.audit import AuditEntry
 from croncord.domain.credentials import JobAddress, Token, User
+from croncord.domain.level import reworded
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.preview import iso_utc
 from croncord.state import access_commands as a
@@ -140,7 +141,8 @@ def _try_job(_state: ClusterState, command: TryJob, _outcome: Outcome) -> _Told:
 def _backfill(state: ClusterState, command: Backfill, _outcome: Outcome) -> _Told:
     ticks = command.ticks
     ends = f" from {iso_utc(ticks[0])} to {iso_utc(ticks[-1])}" if ticks else ""
-    return _job(state, command.job_id, "job.backfill", f"{len(ticks)} ticks{ends}")
+    unit = reworded(state.level, "scheduled times", before="ticks")
+    return _job(state, command.job_id, "job.backfill", f"{len(ticks)} {unit}{ends}")
 
 
 def _of_run(action: str, run_id: str, state: ClusterState) -> _Told:
@@ -203,10 +205,11 @@ def _put_user(_state: ClusterState, command: a.PutUser, _outcome: Outcome) -> _T
     return _Told(action, f"user:{command.user.name}", _reach(command.user))
 
 
-def _admit_user(_state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> _Told:
+def _admit_user(state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> _Told:
     user = outcome.value
     name, reach = (user.name, _reach(user)) if isinstance(user, User) else (command.name, "")
-    words = filter(None, (f"vouched for by {command.account.issuer}", reach))
+    label = reworded(state.level, "identity provider", before="vouched for by")
+    words = filter(None, (f"{label} {command.account.issuer}", reach))
     return _Told("user.admit", f"user:{name}", "; ".join(words))
 
 
@@ -215,10 +218,16 @@ def _limits(_state: ClusterState, command: c.SetLabelLimits, _outcome: Outcome) 
     return _Told("cluster.label-limits", "cluster", told or "no limits")
 
 
-def _settings(_state: ClusterState, command: n.SetNotifySettings, _outcome: Outcome) -> _Told:
+def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outcome) -> _Told:
     settings = command.settings
-    told = [f"to {', '.join(settings.channels) or 'nobody'}"]
-    told.append(f"mail by {settings.smtp.host}" if settings.smtp.host else "no mail")
+    channels, host = ", ".join(settings.channels), settings.smtp.host
+    told = [
+        reworded(
+            state.level,
+            f"default channels {channels or 'none'}; SMTP server {host or 'none'}",
+            before=f"to {channels or 'nobody'}; {f'mail by {host}' if host else 'no mail'}",
+        )
+    ]
     told.append(f"heartbeat {settings.heartbeat.shown or 'none'}")
     if settings.report.channels:
         told.append(f"weekly report to {', '.join(settings.report.channels)}")
@@ -236,6 +245,21 @@ def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _T
     return _Told("node.introduce", f"node:{node.name}", detail)
 
 
+def _remove_node(state: ClusterState, command: c.RemoveNode, _outcome: Outcome) -> _Told:
+    forced = reworded(state.level, "forced", before="with runs in hand")
+    return _Told("node.remove", f"node:{command.name}", forced if command.force else "")
+
+
+def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outcome) -> _Told:
+    token, until = command.token, iso_utc(command.token.expires_at)
+    detail = reworded(
+        state.level,
+        f"uses {token.uses_left}; role {token.role}; expires {until}",
+        before=f"{token.uses_left} times, as {token.role}, until {until}",
+    )
+    return _Told("node.invite", f"join-token:{token.id}", detail)
+
+
 def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> _Told:
     """Tell of a command that has no words of its own here: `CreateJoinToken`, create-join-token."""
     words = re.sub(r"(?<!^)(?=[A-Z])", "-", type(command).__name__).lower()
@@ -243,9 +267,10 @@ def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> 
     return _Told(words, str(name) if isinstance(name, str) else "")
 
 
-def _log_level(_state: ClusterState, command: c.SetLogLevel, _outcome: Outcome) -> _Told:
+def _log_level(state: ClusterState, command: c.SetLogLevel, _outcome: Outcome) -> _Told:
     until = f" until {iso_utc(command.until)}" if command.until else ""
-    level = f"{command.level}{until}" if command.level else "as in its settings"
+    reset = reworded(state.level, "reset to the configured log level", before="as in its settings")
+    level = f"{command.level}{until}" if command.level else reset
     return _Told("node.log_level", f"node:{command.name}", level)
 
 
@@ -281,14 +306,8 @@ _TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
         c.DrainNode: lambda _s, m, _: _Told(
             "node.drain" if m.draining else "node.undrain", f"node:{m.name}"
         ),
-        c.RemoveNode: lambda _s, m, _: _Told(
-            "node.remove", f"node:{m.name}", "with runs in hand" if m.force else ""
-        ),
-        c.PutJoinToken: lambda _s, m, _: _Told(
-            "node.invite",
-            f"join-token:{m.token.id}",
-            f"{m.token.uses_left} times, as {m.token.role}, until {iso_utc(m.token.expires_at)}",
-        ),
+        c.RemoveNode: _remove_node,
+        c.PutJoinToken: _put_join_token,
         c.AdmitNode: lambda _s, m, _: _Told(
             "node.admit",
             f"node:{m.name}",

@@ -8,7 +8,7 @@ from croncord.domain.run import Run, run_id
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill
 from croncord.state.endings import file_runs
-from croncord.state.runs_apply import request_kill
+from croncord.state.kills_apply import request_kill
 from croncord.state.starting import for_each_node, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -22,14 +22,22 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
     if job is None:
         return refuse("not_found", "no such job")
     if job.spec.approver != "none":
-        return refuse("conflict", "each run of the job needs an approval: start them one by one")
+        return refuse(
+            "conflict",
+            "a job that requires approval cannot be backfilled; start each run manually",
+            before="each run of the job needs an approval: start them one by one",
+        )
     key = f"{job.id}/backfill:{command.backfill_id}"
     if key in state.keys:
         return Outcome(0)
     ticks = dict.fromkeys(command.ticks)
     waiting = sum(1 for run in state.runs_of_job(job.id) if run.backfill)
     if len(ticks) + waiting > TICKS_MAX or command.max_parallel < 1:
-        return refuse("conflict", f"a job may have {TICKS_MAX} runs of backfills that wait or run")
+        return refuse(
+            "conflict",
+            f"a job can have at most {TICKS_MAX} queued or running backfill runs",
+            before=f"a job may have {TICKS_MAX} runs of backfills that wait or run",
+        )
     given = dict(zip(command.ticks, command.environments, strict=False))
     rows: list[Run] = []
     made = 0

@@ -24,7 +24,11 @@ def put_calendar(state: ClusterState, command: PutCalendar) -> Outcome:
     """Create or replace."""
     name = command.calendar.name
     if name not in state.calendars and len(state.calendars) >= CALENDARS_MAX:
-        return refuse("conflict", f"there are {CALENDARS_MAX} calendars already")
+        return refuse(
+            "conflict",
+            f"the limit of {CALENDARS_MAX} calendars is reached; delete one first",
+            before=f"there are {CALENDARS_MAX} calendars already",
+        )
     calendar = Calendar(
         spec=command.calendar,
         updated_at=command.at,
@@ -54,7 +58,11 @@ def record_calendar(state: ClusterState, command: RecordCalendar) -> Outcome:
     calendar = state.calendars.get(command.name)
     source = None if calendar is None else calendar.source
     if calendar is None or source is None or source.sealed != command.sealed:
-        return refuse("conflict", "the calendar is not read from that address any more")
+        return refuse(
+            "conflict",
+            "the calendar's URL has changed",
+            before="the calendar is not read from that address any more",
+        )
     failures = source.failures + 1 if command.error else 0
     tried = msgspec.structs.replace(
         source,

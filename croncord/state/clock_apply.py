@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.level import reworded
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, SetBack, script_sha256
 from croncord.domain.notification import Notice
@@ -100,12 +101,13 @@ def _reschedule(
     ]
     rows = skip_pending(state, to_come, Reason.CLOCK_SET_BACK, command)
     state.drop_recent_after(job.id, at)
-    return [*rows, *end_run(state, _row(job, command), command)]
+    return [*rows, *end_run(state, _row(state, job, command), command)]
 
 
-def _row(job: Job, command: RescheduleJobs) -> Run:
+def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
     """Return the row by which the job's history tells of it."""
     assert job.set_back is not None, "it was set back just now"
+    until = f"{job.set_back.until:%Y-%m-%d %H:%M:%S} UTC"
     return Run(
         id=run_id(job.id, command.at, "set-back"),
         job_id=job.id,
@@ -123,7 +125,11 @@ def _row(job: Job, command: RescheduleJobs) -> Run:
         finished_at=command.at,
         ended_by=command.by,
         ended_term=command.term,
-        detail=f"ticks up to {job.set_back.until:%Y-%m-%d %H:%M:%S} UTC had been decided",
+        detail=reworded(
+            state.level,
+            f"runs had already been scheduled up to {until}",
+            before=f"ticks up to {until} had been decided",
+        ),
     )
 
 

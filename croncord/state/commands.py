@@ -471,10 +471,10 @@ def encode_command(command: AnyCommand) -> bytes:
         data = _encoder.encode(share_defaults(command))
         _decoder.decode(data)
     except UnicodeEncodeError:
-        raise Invalid([FieldError("", "half of a surrogate pair is no text")]) from None
+        raise Invalid([FieldError("", "the text contains an unpaired Unicode surrogate")]) from None
     except msgspec.ValidationError as error:
         message, _, path = str(error).partition(" - at `$.")
-        raise Invalid([FieldError(path.rstrip("`"), f"cannot be agreed on: {message}")]) from None
+        raise Invalid([FieldError(path.rstrip("`"), f"cannot be stored: {message}")]) from None
     return _VERSION + data
 
 
@@ -484,5 +484,7 @@ def decode_command(data: bytes) -> AnyCommand:
     Raises ValueError (or msgspec's subclass of it) for anything else.
     """
     if data[:1] != _VERSION:
-        raise ValueError(f"command version {data[:1].hex() or 'missing'} is not known; upgrade")
+        raise ValueError(
+            f"command version {data[:1].hex() or 'missing'} is not supported; upgrade this node"
+        )
     return _decoder.decode(memoryview(data)[1:])

@@ -28,7 +28,7 @@ def unseal(entry: bytes) -> tuple[bytes, bytes]:
     """Return request id and command bytes. Raises ValueError for anything else."""
     version, request_id, command = _decoder.decode(entry)
     if version != VERSION or len(request_id) != REQUEST_ID_BYTES:
-        raise ValueError(f"entry version {version} is not known; upgrade this node")
+        raise ValueError(f"entry version {version} is not supported; upgrade this node")
     return request_id, command
 
 

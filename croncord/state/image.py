@@ -81,11 +81,11 @@ def decode_image(parts: Iterable[bytes]) -> Restored:
     frames = _frames(parts)
     head = _head_decoder.decode(next(frames, b""))
     if head.version != IMAGE_VERSION:
-        raise ValueError(f"snapshot version {head.version} is not known; upgrade this node")
+        raise ValueError(f"snapshot version {head.version} is not supported; upgrade this node")
     state = ClusterState()
     for name, encoded in head.fields.items():
         if name not in _field_decoders:
-            raise ValueError(f"a field {name} that this version does not know; upgrade")
+            raise ValueError(f"unknown field {name} in the snapshot; upgrade this node")
         setattr(state, name, _field_decoders[name].decode(encoded))
     tables = state.tables()
     # A million new objects would set off full collections that stop every thread for seconds.
@@ -99,7 +99,7 @@ def decode_image(parts: Iterable[bytes]) -> Restored:
                 table[key] = share_entry(state.jobs, part.table, key, value)
         state.rebuild_indexes()
     except KeyError as error:
-        raise ValueError(f"a table {error} that this version does not know; upgrade") from None
+        raise ValueError(f"unknown table {error} in the snapshot; upgrade this node") from None
     finally:
         gc.freeze()  # nor are they looked at ever again: they live as long as the process
         if collects:
@@ -121,4 +121,4 @@ def _frames(parts: Iterable[bytes]) -> Iterator[bytes]:
             start = end
         del buffer[:start]
     if buffer:
-        raise ValueError("a frame is cut short")
+        raise ValueError("a snapshot frame is truncated")

@@ -18,12 +18,23 @@ def put_job_address(state: ClusterState, command: PutJobAddress) -> Outcome:
     """Add an address to those of the job."""
     made = command.made
     if command.job_id not in state.jobs:
-        return refuse("not_found", "the job was deleted meanwhile")
+        return refuse(
+            "not_found", "the job no longer exists", before="the job was deleted meanwhile"
+        )
     known = state.addresses.get(command.job_id, ())
     if any(address.name == made.name for address in known):
-        return refuse("conflict", f"the job has an address named {made.name!r} already", "name")
+        return refuse(
+            "conflict",
+            f"the job already has a webhook or ping URL named {made.name!r}",
+            "name",
+            before=f"the job has an address named {made.name!r} already",
+        )
     if len(known) >= ADDRESSES_OF_JOB_MAX:
-        return refuse("conflict", f"the job has {len(known)} addresses; withdraw one first")
+        return refuse(
+            "conflict",
+            f"the job has reached the limit of {len(known)} webhooks and ping URLs; revoke one first",
+            before=f"the job has {len(known)} addresses; withdraw one first",
+        )
     state.addresses[command.job_id] = (*known, made)
     return Outcome(made)
 
@@ -33,7 +44,11 @@ def withdraw_job_address(state: ClusterState, command: WithdrawJobAddress) -> Ou
     known = state.addresses.get(command.job_id, ())
     kept = tuple(address for address in known if address.id != command.address_id)
     if len(kept) == len(known):
-        return refuse("not_found", "the job has no such address")
+        return refuse(
+            "not_found",
+            "the job has no such webhook or ping URL",
+            before="the job has no such address",
+        )
     if kept:
         state.addresses[command.job_id] = kept
     else:
@@ -59,7 +74,7 @@ def report_run(state: ClusterState, command: ReportRun) -> Outcome:
     known = state.addresses.get(command.job_id, ())
     address = next((it for it in known if it.id == command.address_id), None)
     if job is None or address is None:
-        return refuse("not_found", "the address was withdrawn")
+        return refuse("not_found", "the ping URL was revoked", before="the address was withdrawn")
     at, is_start = command.at, command.event == "start"
     use_job_address(state, job.id, address.id, used_at=at, begun_at=at if is_start else None)
     if is_start:

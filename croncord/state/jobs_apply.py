@@ -20,7 +20,9 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
     """Create or replace. Timing may not change while a tick that was due is undecided."""
     old = state.jobs.get(command.job_id)
     if old is None and command.must_exist:
-        return refuse("not_found", "the job was deleted meanwhile")
+        return refuse(
+            "not_found", "the job no longer exists", before="the job was deleted meanwhile"
+        )
     retimed = old is None or timing(old.spec) != timing(command.spec)
     if refusal := _refused_names(state, command, old):
         return refusal
@@ -29,10 +31,15 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
         if version != command.expect_version:
             return refuse(
                 "version",
-                f"the job is at version {version}, the change was made to {command.expect_version}",
+                f"the job is at version {version}, but your change is based on version {command.expect_version}",
+                before=f"the job is at version {version}, the change was made to {command.expect_version}",
             )
     if old is not None and retimed and _is_behind(old, command):
-        return refuse("behind", "ticks of this moment are still being decided; try again")
+        return refuse(
+            "behind",
+            "the job is being scheduled right now; try again",
+            before="ticks of this moment are still being decided; try again",
+        )
     job = Job(
         id=command.job_id,
         version=old.version + 1 if old else 1,
@@ -73,17 +80,29 @@ def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Out
     spec = command.spec
     taken = state.job_named(spec.name)
     if taken is not None and taken.id != command.job_id:
-        return refuse("conflict", f"a job named {spec.name!r} exists already", "name")
+        return refuse(
+            "conflict",
+            f"job {spec.name!r} already exists",
+            "name",
+            before=f"a job named {spec.name!r} exists already",
+        )
     if unknown := _unknown_name(state, spec):
         return refuse("invalid", unknown[1], unknown[0])
     if wrong := wrong_secret(state, spec):
         return refuse("invalid", wrong, "secrets")
     if found := circle(state, command.job_id, spec):
         return refuse(
-            "invalid", f"jobs would wait for each other: {' after '.join(found)}", "after"
+            "invalid",
+            f"would create a dependency cycle: {' after '.join(found)}",
+            "after",
+            before=f"jobs would wait for each other: {' after '.join(found)}",
         )
     if old is not None and old.name != spec.name and (names := _users(state, old)):
-        return refuse("conflict", f"{names} after {old.name!r}; change them before its name")
+        return refuse(
+            "conflict",
+            f"{names} after {old.name!r}; remove these dependencies before you rename it",
+            before=f"{names} after {old.name!r}; change them before its name",
+        )
     return None
 
 
@@ -142,7 +161,11 @@ def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
     if names := _users(state, job):
         return refuse("conflict", f"{names} after {job.name!r}; change or delete them first")
     if job.next_due is not None and job.next_due <= command.at:
-        return refuse("behind", "ticks that were due are still being decided; try again")
+        return refuse(
+            "behind",
+            "the job is being scheduled right now; try again",
+            before="ticks that were due are still being decided; try again",
+        )
     rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, command)
     if command.kill:
         kill = Kill(

@@ -100,10 +100,16 @@ def raise_level(state: ClusterState, command: RaiseLevel) -> Outcome:
         return refusal
     if command.level > state.level:
         if held_by(state):
-            return refuse("conflict", f"{held_by(state)} holds level {state.level}")
+            return refuse(
+                "conflict",
+                f"{held_by(state)} holds the cluster at feature level {state.level}",
+                before=f"{held_by(state)} holds level {state.level}",
+            )
         if below := nodes_below(state, command.level):
             return refuse(
-                "conflict", f"{join_names(node.name for node in below)} do not know that level"
+                "conflict",
+                f"feature level {command.level} is not supported by {join_names(node.name for node in below)}",
+                before=f"{join_names(node.name for node in below)} do not know that level",
             )
         state.level = command.level
     return Outcome(state.level)
@@ -119,18 +125,18 @@ def check_level(state: ClusterState, command: Command) -> None:
     release = FIRST_RELEASES[needed - 1]
     below = nodes_to_upgrade(state, needed)
     if below:
-        names = join_names(f"{node.name} ({node.version or 'not heard of yet'})" for node in below)
+        names = join_names(f"{node.name} ({node.version or 'version unknown'})" for node in below)
         raise NeedsUpgrade(
-            f"This needs CronCord {release} on all nodes; not yet there: {names}",
-            hint="Upgrade them. It works as soon as the last one has started.",
+            f"This feature needs CronCord {release} on all nodes; not yet upgraded: {names}",
+            hint="Upgrade these nodes. The feature is available once the last one has restarted.",
         )
     if by := held_by(state):
         raise NeedsUpgrade(
-            f"This needs level {needed}, and {by} holds the cluster at level {state.level}, "
-            f"so that it can go back to an older release",
-            hint="Let the level rise with `croncord cluster release-level`.",
+            f"This feature needs cluster feature level {needed}, but {by} holds the cluster at "
+            f"feature level {state.level} to allow a rollback",
+            hint="Run `croncord cluster release-level` to finish the upgrade.",
         )
     raise NeedsUpgrade(
-        f"This needs level {needed}, which the cluster reaches in a moment",
+        f"This feature needs cluster feature level {needed}, which is about to be enabled",
         hint="Try again in a few seconds.",
     )

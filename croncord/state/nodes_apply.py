@@ -139,7 +139,9 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
         return refuse("not_found", f"no node named {command.name!r}")
     if node.up and state.runs_of_node(command.name) and not command.force:
         return refuse(
-            "conflict", "the node has runs in hand; drain it and wait for them, or force it"
+            "conflict",
+            f"node {node.name} has active runs; drain it and wait for them to finish, or use --force",
+            before="the node has runs in hand; drain it and wait for them, or force it",
         )
     del state.nodes[command.name]
     _ban(state, node, command)
@@ -169,7 +171,11 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
     token = state.join_tokens.get(command.token_id) if command.token_id else None
     if command.token_id:
         if token is None or token.expires_at <= command.at:
-            return refuse("forbidden", "the join token has expired or is not known")
+            return refuse(
+                "forbidden",
+                "the join token is invalid or has expired",
+                before="the join token has expired or is not known",
+            )
         role = command.role if token.role == "auto" else token.role
         if any(use.request_sha256 == command.request_sha256 for use in token.uses):
             return Outcome(role)
@@ -177,7 +183,12 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
             return Outcome(refusal=refusal)
     old = state.nodes.get(command.name)
     if old is not None and old.up and not old.joining:
-        return refuse("conflict", f"a node named {command.name!r} is a member and answers", "name")
+        return refuse(
+            "conflict",
+            f"a node named {command.name!r} is already in the cluster and is running",
+            "name",
+            before=f"a node named {command.name!r} is a member and answers",
+        )
     if token is not None:
         use = JoinUse(name=command.name, request_sha256=command.request_sha256, at=command.at)
         state.join_tokens[token.id] = msgspec.structs.replace(

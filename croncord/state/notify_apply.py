@@ -3,6 +3,7 @@
 
 import msgspec
 
+from croncord.domain.level import reworded
 from croncord.domain.lifecycle import RunState
 from croncord.domain.notification import Delivery, DeliveryAttempt, Notice, Watch
 from croncord.domain.notify_rules import (
@@ -51,7 +52,11 @@ def put_channel(state: ClusterState, command: PutChannel) -> Outcome:
     """Create or replace; what waits for it goes to where it leads from now on."""
     name = command.channel.name
     if name not in state.channels and len(state.channels) >= CHANNELS_MAX:
-        return refuse("conflict", f"there are {CHANNELS_MAX} channels already")
+        return refuse(
+            "conflict",
+            f"the limit of {CHANNELS_MAX} channels is reached; delete one first",
+            before=f"there are {CHANNELS_MAX} channels already",
+        )
     state.channels[name] = command.channel
     return Outcome(command.channel)
 
@@ -64,7 +69,11 @@ def delete_channel(state: ClusterState, command: DeleteChannel) -> Outcome:
     rule = state.notify_rule
     routed = (name for route in rule.routes for name in route.channels)
     if command.name in (*rule.channels, *routed, *rule.report.channels):
-        return refuse("conflict", "it is one of the cluster's own channels; change the settings")
+        return refuse(
+            "conflict",
+            "the notification settings use this channel; remove it from them first",
+            before="it is one of the cluster's own channels; change the settings",
+        )
     jobs = state.jobs.values()
     users = [job.name for job in jobs if command.name in job.spec.notify.channels]
     if users:
@@ -100,7 +109,11 @@ def send_report(state: ClusterState, command: SendReport) -> Outcome:
         return refusal
     rule = state.notify_rule
     if rule.reported_at is None or command.due <= rule.reported_at:
-        return refuse("conflict", "this report was sent, or nobody wishes it any more")
+        return refuse(
+            "conflict",
+            "the weekly report was already sent or is turned off",
+            before="this report was sent, or nobody wishes it any more",
+        )
     notice = Notice(kind="report", at=command.at, detail=command.text[:_REPORT_CHARACTERS])
     for name in rule.report.channels:
         channel = state.channels.get(name)
@@ -226,7 +239,16 @@ def _record(
             rest = msgspec.structs.replace(delivery.notice, more=left - 1)
             post(state, f"{delivery.id}.{left}", delivery.channel, rest, command.at)
     elif command.at - delivery.created_at > KEPT_FOR and (tries >= TRIES_MIN or state.level < 2):
-        finish(state, tried, command.at, dropped="nobody took it for 24 hours")
+        finish(
+            state,
+            tried,
+            command.at,
+            dropped=reworded(
+                state.level,
+                "delivery kept failing for 24 hours",
+                before="nobody took it for 24 hours",
+            ),
+        )
     elif state.level >= 2 and not result.reached:
         # The leader leaves the channel alone. If this one waited by itself, later ones would pass it.
         state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=command.at)

@@ -6,10 +6,11 @@ from typing import TypeVar
 
 import msgspec
 
+from croncord.domain.level import reworded
 from croncord.domain.lifecycle import Reason, RunEvent, RunState, Trigger, move
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.policy import retry_delay_seconds
-from croncord.domain.run import NO_FILES, Attempt, Kill, LogInfo, Messages, Run
+from croncord.domain.run import NO_FILES, Attempt, LogInfo, Messages, Run
 from croncord.state.approvals_apply import with_approval
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import (
@@ -20,8 +21,6 @@ from croncord.state.commands import (
     Decision,
     FinishRuns,
     JobDecisions,
-    ReportKill,
-    RequestKill,
     RunResult,
     TriggerRun,
 )
@@ -35,7 +34,7 @@ from croncord.state.endings import (
 )
 from croncord.state.job_addresses_apply import use_job_address
 from croncord.state.overlapping import blocking_run
-from croncord.state.reconnecting import as_reconnected, may_still_run
+from croncord.state.reconnecting import as_reconnected
 from croncord.state.starting import as_later, for_each_node, has_many_later, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -68,7 +67,11 @@ C = TypeVar("C", bound=LeaderCommand)
 def refuse_stale_term(state: ClusterState, command: LeaderCommand) -> Outcome | None:
     """Refuse what a leader of an older term decided, and take note of a newer term."""
     if command.term < state.term:
-        return refuse("stale_term", f"term {command.term} ended; term {state.term} decides")
+        return refuse(
+            "stale_term",
+            f"the leader has changed: Raft term {command.term} was replaced by term {state.term}",
+            before=f"term {command.term} ended; term {state.term} decides",
+        )
     state.term = command.term
     return None
 
@@ -139,7 +142,10 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
     if assigned and not state.has_room(decision.node or "", decision.run_id):
         assigned, reason = False, Reason.NO_CAPACITY
     if assigned and (other := blocking_run(state, job, decision.run_id, decision.target)):
-        assigned, detail = False, f"run {other} was in hand"
+        assigned = False
+        detail = reworded(
+            state.level, f"run {other} was still active", before=f"run {other} was in hand"
+        )
     if assigned:
         state.fence += 1
     return Run(
@@ -184,7 +190,7 @@ def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
         return refuse("not_found", "no such job")
     through = command.address_id
     if through and not use_job_address(state, job.id, through, used_at=command.at):
-        return refuse("not_found", "the address was withdrawn")
+        return refuse("not_found", "the webhook was revoked", before="the address was withdrawn")
     key = f"{command.job_id}/{command.idempotency_key}"
     first = state.keys.get(key) if command.idempotency_key else None
     run_id = first or command.run_id
@@ -204,7 +210,9 @@ def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
     if command.run_at is not None and command.run_at > command.at:
         if has_many_later(state, job):
             return refuse(
-                "conflict", "too many runs of the job wait for their time: take some back"
+                "conflict",
+                "the job has too many runs queued for a later time; cancel some first",
+                before="too many runs of the job wait for their time: take some back",
             )
         run = as_later(run, command.run_at, command.environment)
     run = with_approval(state, job, run, command, address_id=through)
@@ -444,52 +452,3 @@ def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
     if run.state is RunState.LOST and job.spec.delivery == "at_least_once":
         return 0.0
     return None
-
-
-def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
-    """End a waiting run at once; note the wish on a running one. Repeating changes nothing.
-
-    The node of a lost run may be silent and its script live on: it is ended when the node is back.
-    """
-    run = state.open_runs.get(command.run_id) or may_still_run(state, command.run_id)
-    if run is None:
-        return refuse("conflict", "the run has ended already")
-    if run.kill is not None:
-        return Outcome(run)
-    job = state.job_version(run.job_id, run.job_version)
-    grace_seconds = command.grace_seconds
-    if grace_seconds is None:
-        grace_seconds = job.spec.kill_grace_seconds if job else 10
-    kill = Kill(
-        requested_at=command.at, by=command.by, grace_seconds=grace_seconds, reason=command.reason
-    )
-    if run.state is RunState.PENDING:
-        kill = msgspec.structs.replace(kill, confirmed_at=command.at)
-        row = msgspec.structs.replace(
-            run,
-            state=RunState.KILLED,
-            reason=command.reason,
-            finished_at=command.at,
-            ended_by=command.by,
-            kill=kill,
-        )
-        return Outcome(row, rows=tuple(end_run(state, row, command)))
-    run = msgspec.structs.replace(run, kill=kill)
-    if not run.is_open:
-        state.close_run(run)
-        return Outcome(run, rows=(run,))
-    state.put_run(run)
-    return Outcome(run)
-
-
-def report_kill(state: ClusterState, command: ReportKill) -> Outcome:
-    """Note when the node sent the first signal."""
-    run = state.open_runs.get(command.run_id)
-    if run is None or run.node != command.node or run.attempt != command.attempt:
-        return refuse("conflict", "the run is not in this node's hands")
-    if run.kill is None or run.kill.signalled_at is not None:
-        return Outcome(run)
-    kill = msgspec.structs.replace(run.kill, signalled_at=command.signalled_at)
-    run = msgspec.structs.replace(run, kill=kill)
-    state.put_run(run)
-    return Outcome(run)

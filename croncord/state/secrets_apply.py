@@ -11,7 +11,11 @@ def put_secret(state: ClusterState, command: PutSecret) -> Outcome:
     """Create or replace."""
     name = command.secret.name
     if name not in state.secrets and len(state.secrets) >= SECRETS_MAX:
-        return refuse("conflict", f"there are {SECRETS_MAX} secrets already")
+        return refuse(
+            "conflict",
+            f"the limit of {SECRETS_MAX} secrets is reached; delete one first",
+            before=f"there are {SECRETS_MAX} secrets already",
+        )
     state.secrets[name] = command.secret
     return Outcome(command.secret)
 

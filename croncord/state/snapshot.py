@@ -86,7 +86,9 @@ def decode_state(data: bytes) -> ClusterState:
     Raises ValueError (or msgspec's subclass of it) when the bytes are not a snapshot.
     """
     if data[:1] != _VERSION:
-        raise ValueError(f"snapshot version {data[:1].hex() or 'missing'} is not known; upgrade")
+        raise ValueError(
+            f"snapshot version {data[:1].hex() or 'missing'} is not supported; upgrade this node"
+        )
     copy = _decoder.decode(memoryview(data)[1:])
     state = ClusterState()
     for name in _SCALARS:

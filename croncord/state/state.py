@@ -2,7 +2,7 @@
 """What the cluster has agreed, as tables.
 
 House rules: only `croncord.state.apply` changes it. This file keeps the tables and their indexes
-together and knows no command; what commands mean is in `jobs_apply`, `runs_apply`, `cluster_apply`.
+together and knows no command; what commands mean is in `jobs_apply`, `runs_apply`, `nodes_apply`.
 """
 
 import hashlib
@@ -37,8 +37,7 @@ class Refusal(msgspec.Struct, frozen=True):
     """Why a command changed nothing."""
 
     code: str
-    """not_found, conflict, version, stale_term, behind, invalid, forbidden,
-    malformed."""
+    """not_found, conflict, version, stale_term, behind, invalid, forbidden, malformed."""
     message: str
     field: str = ""
 
@@ -49,11 +48,12 @@ class Outcome(msgspec.Struct, frozen=True):
     value: Any = None
     refusal: Refusal | None = None
     rows: tuple[Run, ...] = ()
+    old_message: str = ""
 
 
-def refuse(code: str, message: str, field: str = "") -> Outcome:
-    """Outcome of a command that changes nothing."""
-    return Outcome(refusal=Refusal(code, message, field))
+def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:
+    """Refuse a command. Below feature level 4, `apply` returns the wording `before`, if given."""
+    return Outcome(refusal=Refusal(code, message, field), old_message=before)
 
 
 def join_names(names: Iterable[str]) -> str:

@@ -16,7 +16,11 @@ def put_view(state: ClusterState, command: PutView) -> Outcome:
     if len(kept) >= VIEWS_OF_ONE_MAX:
         return refuse("conflict", f"you have {VIEWS_OF_ONE_MAX} views already; delete one first")
     if not mine and len(state.views) >= OWNERS_MAX:
-        return refuse("conflict", f"{OWNERS_MAX} people have views already")
+        return refuse(
+            "conflict",
+            f"the limit of {OWNERS_MAX} users with saved views is reached",
+            before=f"{OWNERS_MAX} people have views already",
+        )
     state.views[command.by] = tuple(sorted((*kept, new), key=lambda v: (v.listing, v.name)))
     return Outcome()
 

@@ -1,11 +1,13 @@
 """What each release had agreed is what this one makes of its journals: command by command."""
 
+import json
 from functools import cache
 
 import pytest
 from journals_of_release import scenes
 from releases import ROOT, releases
 from replay import first_difference, read_journals, write_journals
+from stored_text import stored_text
 
 RELEASES = {release.name: release for release in releases()}
 SCRIPTS = ROOT / "tests" / "recording"
@@ -47,3 +49,17 @@ def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tm
     write_journals(tmp_path / "scenes.xz", scenes(RELEASES[name].level))
     told = RELEASES[name].run_python(SCRIPTS / "replay.py", tmp_path / "scenes.xz")
     assert told.returncode == 0, f"\n{told.stderr.decode()[-2000:]}\n{ADVICE.format(name=name)}"
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(name):
+    release = RELEASES[name]
+    then = json.loads(release.python(SCRIPTS / "stored_text.py", release.data / "scenes.xz"))
+    assert [*stored_text(journals(name, "scenes").items())] == then, ADVICE.format(name=name)
+
+
+def test_stored_text_has_the_new_wording_from_level_4():
+    old, new = ("\n".join(stored_text(scenes(level))) for level in (3, 4))
+    for before, after in (("in hand", "active runs"), ("was withdrawn", "was revoked")):
+        assert (before in old, after in old) == (True, False)
+        assert (before in new, after in new) == (False, True)

@@ -1,0 +1,66 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Commands that cancel a queued run or kill a running one."""
+
+import msgspec
+
+from croncord.domain.lifecycle import RunState
+from croncord.domain.run import Kill
+from croncord.state.commands import ReportKill, RequestKill
+from croncord.state.endings import end_run
+from croncord.state.reconnecting import may_still_run
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
+    """End a waiting run at once; note the wish on a running one. Repeating changes nothing.
+
+    The node of a lost run may be silent and its script live on: it is ended when the node is back.
+    """
+    run = state.open_runs.get(command.run_id) or may_still_run(state, command.run_id)
+    if run is None:
+        return refuse(
+            "conflict", "the run has already finished", before="the run has ended already"
+        )
+    if run.kill is not None:
+        return Outcome(run)
+    job = state.job_version(run.job_id, run.job_version)
+    grace_seconds = command.grace_seconds
+    if grace_seconds is None:
+        grace_seconds = job.spec.kill_grace_seconds if job else 10
+    kill = Kill(
+        requested_at=command.at, by=command.by, grace_seconds=grace_seconds, reason=command.reason
+    )
+    if run.state is RunState.PENDING:
+        kill = msgspec.structs.replace(kill, confirmed_at=command.at)
+        row = msgspec.structs.replace(
+            run,
+            state=RunState.KILLED,
+            reason=command.reason,
+            finished_at=command.at,
+            ended_by=command.by,
+            kill=kill,
+        )
+        return Outcome(row, rows=tuple(end_run(state, row, command)))
+    run = msgspec.structs.replace(run, kill=kill)
+    if not run.is_open:
+        state.close_run(run)
+        return Outcome(run, rows=(run,))
+    state.put_run(run)
+    return Outcome(run)
+
+
+def report_kill(state: ClusterState, command: ReportKill) -> Outcome:
+    """Note when the node sent the first signal."""
+    run = state.open_runs.get(command.run_id)
+    if run is None or run.node != command.node or run.attempt != command.attempt:
+        return refuse(
+            "conflict",
+            "the run is not assigned to this node",
+            before="the run is not in this node's hands",
+        )
+    if run.kill is None or run.kill.signalled_at is not None:
+        return Outcome(run)
+    kill = msgspec.structs.replace(run.kill, signalled_at=command.signalled_at)
+    run = msgspec.structs.replace(run, kill=kill)
+    state.put_run(run)
+    return Outcome(run)
