@@ -151,7 +151,10 @@ class BackupReader:
         self._buffer += data
         if self._position == 0:
             if not MAGIC.startswith(bytes(self._buffer[: len(MAGIC)])):
-                raise self._refused("is no backup of CronCord", "Give a file of `cluster backup`.")
+                raise self._refused(
+                    "is not a CronCord backup",
+                    "Specify a file written by `croncord cluster backup`.",
+                )
             if len(self._buffer) < len(MAGIC):
                 return
             self._take(len(MAGIC))
@@ -162,8 +165,8 @@ class BackupReader:
         """Return how it ended, once everything was fed. Raises StoreError when it is cut short."""
         if self.end is None:
             raise self._refused(
-                f"is cut short: it ends after {self._position + len(self._buffer)} bytes, "
-                f"{self.frames} frames, without its end",
+                f"is truncated: it stops after {self._position + len(self._buffer)} bytes, "
+                f"{self.frames} frames, with no end marker",
                 "Take the backup again, or use another one.",
             )
         return self.end
@@ -171,7 +174,7 @@ class BackupReader:
     def _next(self) -> Frame | None:
         whole = _HEAD.size + _CRC.size
         if self.end is not None and self._buffer:
-            raise self._damaged("bytes follow after its end")
+            raise self._damaged("there is extra data after the end marker")
         if len(self._buffer) < whole:
             return None
         number, items, length = _HEAD.unpack_from(self._buffer)
@@ -211,7 +214,7 @@ class BackupReader:
 
     def _check_order(self, number: int) -> None:
         if number < self._kind or (number == 0) != (self.frames == 0):
-            raise self._damaged(f"the frame at byte {self._position} stands in the wrong place")
+            raise self._damaged(f"the frame at byte {self._position} is out of order")
         self._kind = number
 
     def _read_header(self, body: bytes) -> None:
@@ -221,7 +224,7 @@ class BackupReader:
             found = _format_of(body)
             if found > FORMAT:
                 raise self._newer(found, "") from None
-            raise self._damaged(f"its header: {error}") from None
+            raise self._damaged(f"invalid header: {error}") from None
         if self.header.format > FORMAT:
             raise self._newer(self.header.format, self.header.version)
 
@@ -229,9 +232,9 @@ class BackupReader:
         try:
             end = msgspec.msgpack.decode(body, type=End)
         except msgspec.MsgspecError as error:
-            raise self._damaged(f"its end: {error}") from None
+            raise self._damaged(f"invalid end marker: {error}") from None
         if end.sha256 != self._digest.digest() or end.frames != self.frames:
-            raise self._damaged("its SHA-256 is wrong, or frames of it are missing")
+            raise self._damaged("the SHA-256 checksum does not match, or frames are missing")
         self.end = end
 
     def _newer(self, found: int, version: str) -> StoreError:

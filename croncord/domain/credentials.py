@@ -26,7 +26,7 @@ NodeLabels = Annotated[tuple[NodeLabel, ...], msgspec.Meta(max_length=50)]
 
 
 class Grant(Value, frozen=True, kw_only=True):
-    """A role over the jobs that carry one of the tags; over all jobs when there are none."""
+    """A role for the jobs that have one of the tags, or for all jobs if there are no tags."""
 
     role: JobRole = "viewer"
     tags: Tags = ()

@@ -40,14 +40,14 @@ _PATTERNS = types.MappingProxyType(
         r"^[^/\x00-\x1f\x7f]+$": "must not contain `/` or control characters",
         r"^[^\x00-\x1f\x7f]+$": "must not contain control characters",
         DATE_PATTERN: "must be a date such as 2026-12-25, 12-25 or 2026-12-24/2026-12-26",
-        TIMES_PATTERN: "must be a span of times such as 09:00-17:00",
+        TIMES_PATTERN: "must be a time range such as 09:00-17:00",
         UMASK_PATTERN: "must be three octal digits such as 022",
         IONICE_PATTERN: "must be none, idle, or best-effort:0 to best-effort:7",
         CHANNEL_PATTERN: "must be letters, digits and `._-`, beginning with a letter or digit",
-        ADDRESS_PATTERN: "must be a mail address such as ops@example.com",
+        ADDRESS_PATTERN: "must be an email address such as ops@example.com",
         NODE_LABEL_PATTERN: "must be a label and its value such as disk=ssd",
         LOCK_PATTERN: (
-            "must be a name of letters, digits and `._-`, with `:3` after it for three at once"
+            "must be a name of letters, digits and `._-`, optionally with a count such as `:3`"
         ),
         r"^[A-Za-z_][A-Za-z0-9_]*$": (
             "must be letters, digits and underscores, not beginning with a digit"
@@ -174,10 +174,10 @@ def _leaf(
         info = _info(annotation)
         # `$` in a pattern lets a line end pass at the very end.
         if isinstance(info, inspect.StrType) and info.pattern:
-            yield FieldError(path, _PATTERNS.get(info.pattern, "must not end in a line end"))
+            yield FieldError(path, _PATTERNS.get(info.pattern, "must not end with a newline"))
     if isinstance(converted, datetime):
         if converted.tzinfo is None:
-            yield FieldError(path, "has no offset from UTC; add Z or one such as +01:00")
+            yield FieldError(path, "has no UTC offset; add Z or an offset such as +01:00")
         elif not _FIRST_YEAR < converted.year < _END_YEAR:
             yield FieldError(path, f"the year must be from {_FIRST_YEAR + 1} to {_END_YEAR - 1}")
 
@@ -218,7 +218,7 @@ def _about_text(info: inspect.StrType, value: object) -> str:
         return "is empty"
     if info.max_length is not None and len(value) > info.max_length:
         return f"is {len(value)} characters long; at most {info.max_length} are allowed"
-    return _PATTERNS.get(info.pattern or "", "has a form that is not allowed")
+    return _PATTERNS.get(info.pattern or "", "has an invalid format")
 
 
 def _about_number(info: inspect.IntType | inspect.FloatType) -> str:

@@ -28,7 +28,7 @@ Node = Mapping[str, Any]
 
 
 class HealthCheck(msgspec.Struct, frozen=True):
-    """One thing that was looked at."""
+    """The result of one health check."""
 
     check: str
     """What was looked at, such as `clocks`."""
@@ -39,7 +39,7 @@ class HealthCheck(msgspec.Struct, frozen=True):
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The judgement."""
+    """The overall health of the cluster, and the checks behind it."""
 
     verdict: Verdict
     """The worst of the checks, but for what only a larger cluster would change."""
@@ -96,32 +96,37 @@ def _summary(cluster: Mapping[str, Any], checks: Sequence[HealthCheck]) -> tuple
     if not has_leader(cluster):
         told = next(check.message for check in checks if check.check == "quorum")
         return _without_a_leader(cluster, told, up)
-    leads = f"{cluster['leader']} leads, {up}"
+    leads = f"{cluster['leader']} is the leader, {up}"
     if cluster["paused"]:
-        return "Paused", f"{leads}, and nothing is launched"
-    spare = spare_now(cluster) or "none"
+        return "Paused", f"{leads}; no scheduled runs start while the cluster is paused"
+    spare = spare_now(cluster)
+    tolerates = (
+        f"can tolerate {_count(spare, 'node failure')}"
+        if spare
+        else "cannot tolerate a node failure"
+    )
     if down:
         who = ", ".join(down) if len(down) <= _NAMED else f"{len(down)} nodes"
         title = f"{who} {'is' if len(down) == 1 else 'are'} down"
-        return title, f"{leads}, {spare} more may fail"
+        return title, f"{leads}, {tolerates}"
     troubles = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
     if not troubles:
-        return "All is well", f"{leads}, {spare} may fail"
+        return "Healthy", f"{leads}, {tolerates}"
     worst, *others = sorted(troubles, key=lambda check: check.verdict != "bad")
     more = f" (and {len(others)} more)" if others else ""
     jobs = len(cluster.get("troubled_jobs") or ())
     if worst.check == "jobs":
-        title = f"{_count(jobs, 'job')} {'needs' if jobs == 1 else 'need'} a look"
+        title = f"{_count(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
     else:
         title = "Needs attention"
-    return title, f"{worst.message}{more}; {leads}, {spare} may fail"
+    return title, f"{worst.message}{more}; {leads}, {tolerates}"
 
 
 def _without_a_leader(cluster: Mapping[str, Any], told: str, up: str) -> tuple[str, str]:
     if cluster.get("refusal"):
-        return f"{cluster['node']} takes no part", told
+        return f"{cluster['node']} cannot write to its disk", told
     if cluster.get("elsewhere"):
-        return f"Only {cluster['node']} is cut off", told
+        return f"{cluster['node']} is cut off from the cluster", told
     return "No leader", f"{told}; {up}"
 
 
@@ -148,19 +153,19 @@ def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     yield _quorum(cluster)
     yield _spare(cluster)
     if cluster["paused"]:
-        told = "the cluster is paused: ticks are skipped"
+        told = "the cluster is paused: scheduled runs are skipped"
         yield HealthCheck("pause", "warning", told, "croncord cluster resume")
     for check, look, well in (
         (
             "nodes",
             partial(_up, can_remove=has_leader(cluster)),
-            "every node answers and takes work",
+            "every node is reachable and accepts runs",
         ),
         ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
         ("versions", _versions, "every node runs the same version"),
         ("time zones", _zones, "every node has the same time zone data"),
         ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
-        ("copies of the state", _lag, "every node has applied what was agreed"),
+        ("copies of the state", _lag, "every node is up to date with the replicated state"),
     ):
         found = look(nodes if check == "nodes" else present)
         yield from found or [HealthCheck(check, "ok", well)]
@@ -176,25 +181,26 @@ def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
 
 def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
     if has_leader(cluster):
-        return HealthCheck("quorum", "ok", f"{cluster['leader']} leads with a majority")
+        return HealthCheck("quorum", "ok", f"{cluster['leader']} is the leader and has a quorum")
     if refusal := cluster.get("refusal"):
-        advice = "It goes on by itself as soon as its disk takes writes: make room there, or look at `dmesg`."
+        advice = "Free disk space on the node, or check `dmesg` for disk errors. It recovers automatically once writes succeed."
         return HealthCheck("quorum", "bad", refusal, advice)
     if elsewhere := cluster.get("elsewhere"):
         return _cut_off(cluster, elsewhere)
     voters = voters_in(cluster)
     silent = [node for node in voters if _is_missed(node)]
-    told = "nothing is launched and nothing can be changed"
+    told = "without a leader, no runs start and no changes are accepted"
     majority = cluster["majority"]
     if len(voters) - len(silent) >= majority:
         advice = (
-            "An election takes a second or two. If it does not end, look at the log of each "
+            "A leader election takes a second or two. If this persists, check the daemon log on each "
             "node: journalctl -u croncord -n 50"
         )
         return HealthCheck("quorum", "bad", told, advice)
     advice = (
-        f"Start nodes until {majority} of the {cluster['voters']} voters run and reach each other's "
-        "Raft port. If all have moved, start one with --join and the web address of another. Only if the disks of a majority are lost for good: croncord cluster recover --help"
+        f"Start nodes until {majority} of the {cluster['voters']} voters are running and can reach each other's "
+        "Raft port. If all nodes have new addresses, start one with --join and the URL of another. "
+        "Only if most voters have permanently lost their disks, see: croncord cluster recover --help"
     )
     return HealthCheck("quorum", "bad", f"{told}; {_reasons(silent)}", advice)
 
@@ -202,7 +208,7 @@ def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
 def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> HealthCheck:
     """Tell of a cluster that works, for all that others say, and of a node that is not with it."""
     leader = elsewhere["leader"]
-    says = f"{elsewhere['node']} answers and says that {leader or 'somebody'} leads"
+    says = f"{elsewhere['node']} reports that {leader or 'another node'} is the leader"
     own = cluster.get("node", "this node")
     silent = [node for node in cluster["nodes"] if _is_missed(node)]
     among = [node for node in silent if leader == node["name"]] or silent
@@ -210,8 +216,9 @@ def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> Health
     if among:
         told += f", but {_reasons(among)}"
     advice = (
-        f"The others go on. Look at the way from {own} to their Raft ports: network, firewall, and "
-        "the same cluster secret and TLS as they have. Do not recover: that would part the cluster."
+        f"The other nodes are still working. Check that {own} can reach their Raft ports (network, "
+        "firewall) and uses the same cluster secret and TLS settings. Do not run `cluster recover`: "
+        "it would split the cluster."
     )
     return HealthCheck("quorum", "bad", told, advice)
 
@@ -228,22 +235,27 @@ def _reasons(nodes: Sequence[Node]) -> str:
 def _problem(node: Node) -> str:
     """Say what keeps a node from being heard."""
     place = f" ({node['raft']})" if node.get("raft") else ""
-    return f"{node['name']}{place} {node.get('problem') or 'does not answer'}"
+    return f"{node['name']}{place} {node.get('problem') or 'is unreachable'}"
 
 
 def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
     voters, spare = cluster["voters"], cluster["survives"]
     if voters == 1:
         advice = "Join two more nodes: croncord cluster join-token"
-        return HealthCheck("spare", "warning", "one voter: its loss stops everything", advice)
+        return HealthCheck(
+            "spare", "warning", "only one voter: if it fails, the cluster stops", advice
+        )
+    tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
     if voters % 2 == 0:
-        told = f"{voters} voters survive the loss of {spare}, no more than {voters - 1} would"
-        return HealthCheck("spare", "warning", told, "Add one node, or take one away.")
+        told = f"{tolerate}, the same as {_count(voters - 1, 'voter')}"
+        return HealthCheck(
+            "spare", "warning", told, "Add or remove a node to get an odd number of voters."
+        )
     if not spare_now(cluster):
-        told = f"{voters} voters survive the loss of {spare}, and so many are down"
-        advice = "Bring them back, or replace them, before anything else fails."
+        told = f"{tolerate}, and that limit is reached"
+        advice = "Restart or replace the unavailable nodes before another one fails."
         return HealthCheck("spare", "warning", told, advice)
-    return HealthCheck("spare", "ok", f"{voters} voters survive the loss of {spare}")
+    return HealthCheck("spare", "ok", tolerate)
 
 
 def _up(nodes: Sequence[Node], *, can_remove: bool) -> list[HealthCheck]:
@@ -251,16 +263,16 @@ def _up(nodes: Sequence[Node], *, can_remove: bool) -> list[HealthCheck]:
     for node in nodes:
         name = node["name"]
         if node["state"] == "down":
-            advice = "Look at it: systemctl status croncord."
+            advice = "Check the service on that node: systemctl status croncord."
             if can_remove:
-                advice += f" Gone for good: croncord node remove {name}"
+                advice += f" If the node is permanently gone: croncord node remove {name}"
             found.append(HealthCheck("nodes", "bad", _problem(node), advice))
         elif node["state"] == "draining":
-            told = f"{name} is draining: it takes no new runs"
+            told = f"{name} is draining: it accepts no new runs"
             found.append(HealthCheck("nodes", "warning", told, f"croncord node undrain {name}"))
         elif node["state"] == "joining":
-            told = f"{name} is joining: it does not count until it has caught up"
-            advice = "It does so by itself; if not, look at its log."
+            told = f"{name} is joining: it does not count toward the quorum until it has caught up"
+            advice = "It catches up automatically. If this persists, check its daemon log."
             found.append(HealthCheck("nodes", "warning", told, advice))
     return found
 
@@ -273,9 +285,9 @@ def _clocks(nodes: Sequence[Node]) -> list[HealthCheck]:
             continue
         told = f"the clock of {node['name']} is {_apart(offset)} the cluster's time"
         if abs(offset) > CLOCK_LIMIT_MS:
-            told += ", so it gets no work"
+            told += ", so no runs are assigned to it"
         verdict: Verdict = "bad" if abs(offset) > CLOCK_LIMIT_MS else "warning"
-        advice = "Run a time service there: timedatectl set-ntp true"
+        advice = "Enable time synchronization on that node: timedatectl set-ntp true"
         found.append(HealthCheck("clocks", verdict, told, advice))
     return found
 
@@ -294,7 +306,9 @@ def _versions(nodes: Sequence[Node]) -> list[HealthCheck]:
 
 
 def _zones(nodes: Sequence[Node]) -> list[HealthCheck]:
-    advice = "Install the same tzdata package everywhere: a schedule may mean different times."
+    advice = (
+        "Install the same tzdata version on all nodes, or they may compute different run times."
+    )
     return _differing(nodes, "tzdata", "time zones", advice)
 
 
@@ -322,7 +336,7 @@ def _disks(nodes: Sequence[Node]) -> list[HealthCheck]:
         if percent > DISK_WARNING_PERCENT:
             verdict: Verdict = "bad" if percent > DISK_LIMIT_PERCENT else "warning"
             told = f"the disk of {node['name']} is {percent:.0f} % full"
-            advice = "Free space, or keep less: retention of the jobs that print most."
+            advice = "Free disk space, or lower the retention of the jobs with the largest logs."
             found.append(HealthCheck("disks", verdict, told, advice))
     return found
 
@@ -336,10 +350,12 @@ def _lag(nodes: Sequence[Node]) -> list[HealthCheck]:
         seconds = node.get("behind_seconds") or 0.0
         if entries <= LAG_ENTRIES and seconds <= LAG_WARNING_SECONDS:
             continue
-        told = f"{node['name']} is {entries} entries behind"
+        told = f"{node['name']} is {entries} Raft log entries behind"
         told += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
         verdict: Verdict = "bad" if seconds > LAG_LIMIT_SECONDS else "warning"
-        advice = "It catches up by itself; if not, look at its log, its disk and its network."
+        advice = (
+            "It catches up automatically. If this persists, check its daemon log, disk and network."
+        )
         found.append(HealthCheck("copies of the state", verdict, told, advice))
     return found
 
@@ -354,8 +370,8 @@ def _ticks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
         f"{_clock_time(since)}"
     )
     advice = (
-        "After an outage they are caught up within seconds. If not, look at the leader's log, "
-        "processor and disk."
+        "After an outage, the leader catches up within seconds. If this persists, check the leader's "
+        "daemon log, CPU load and disk."
     )
     yield HealthCheck("ticks", "bad", message, advice)
 
@@ -365,9 +381,7 @@ def _stranded(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     if not runs:
         return
     first = runs[0]
-    told = (
-        f"{first['job']} waits for a node since {_clock_time(first['due_at'])}: {first['reason']}"
-    )
+    told = f"{first['job']} has been waiting for a node since {_clock_time(first['due_at'])}: {first['reason']}"
     told += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
     yield HealthCheck("runs", "bad", told, f"croncord job why {first['job']}")
 
@@ -377,6 +391,7 @@ def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     jobs = cluster.get("troubled_jobs") or ()
     if not jobs:
         return
-    told = named([f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs])
-    told += f" {'has' if len(jobs) == 1 else 'have'} not succeeded since"
+    told = "no successful run since the last problem: " + named(
+        [f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs]
+    )
     yield HealthCheck("jobs", "warning", told, f"croncord job why {jobs[0]['job']}")

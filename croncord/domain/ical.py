@@ -47,8 +47,10 @@ _COUNTING = frozenset(
         "RECURRENCE-ID",
     }
 )
-_TOO_MANY = f"here the calendar exceeds {PERIODS_MAX:,} periods within five years"
-_ENDLESS = "the rule of this event takes too long to work out: it matches far too often, or never"
+_TOO_MANY = (
+    f"this event takes the calendar over the limit of {PERIODS_MAX:,} periods within five years"
+)
+_ENDLESS = "the recurrence rule of this event takes too long to evaluate: it matches far too often, or never"
 _UNREADABLE = (ValueError, TypeError, KeyError, AttributeError, IndexError, OverflowError)
 """What the libraries raise for what they cannot read, or work out."""
 _Value = date | timedelta | tuple[datetime, datetime | timedelta]
@@ -165,7 +167,9 @@ def _placing(event: _Component) -> Iterator[None]:
     except TimeoutError:
         raise _wrong(event.line, _ENDLESS) from None
     except _UNREADABLE as error:
-        raise _wrong(event.line, f"this event cannot be placed: {str(error)[:100]}") from None
+        raise _wrong(
+            event.line, f"cannot determine the time of this event: {str(error)[:100]}"
+        ) from None
 
 
 def _components(text: str) -> Iterator[_Component]:
@@ -177,20 +181,18 @@ def _components(text: str) -> Iterator[_Component]:
         kind = line.partition(":")[2].strip().upper() if name in {"BEGIN", "END"} else ""
         if not inside and (name, kind) != ("BEGIN", "VCALENDAR"):
             raise _wrong(
-                number, "a calendar begins with BEGIN:VCALENDAR; is this an iCalendar file?"
+                number, "a calendar must begin with BEGIN:VCALENDAR; is this an iCalendar file?"
             )
         if name == "BEGIN":
             inside.append(_Component(kind, number, defaultdict(list)))
         elif name == "END":
             if inside[-1].kind != kind:
-                raise _wrong(
-                    number, f"END:{kind[:32]} stands where END:{inside[-1].kind[:32]} must"
-                )
+                raise _wrong(number, f"expected END:{inside[-1].kind[:32]}, found END:{kind[:32]}")
             yield inside.pop()
         elif name in _COUNTING:
             inside[-1].properties[name].append(_property(number, line))
     if inside:
-        raise _wrong(number, "the file is cut off: END:VCALENDAR is missing")
+        raise _wrong(number, "the file is truncated: END:VCALENDAR is missing")
 
 
 def _whole_lines(text: str) -> Iterator[tuple[int, str]]:
@@ -281,11 +283,11 @@ class _Calendar:
     def moments(self, line: _Property) -> list[date]:
         """Return the dates and times that a line names; raises Invalid."""
         if line.range not in {"", "THISANDFUTURE"}:
-            message = f"a change of other events than the later ones (RANGE={line.range[:32]})"
-            raise _wrong(line.line, f"{message} is not read")
+            message = f"an override with a range other than THISANDFUTURE (RANGE={line.range[:32]})"
+            raise _wrong(line.line, f"{message} is not supported")
         found = [value for value in self._values(line) if isinstance(value, date)]
         if not found:
-            raise _wrong(line.line, f"{line.value[:64]!r} is no date or time")
+            raise _wrong(line.line, f"{line.value[:64]!r} is not a valid date or time")
         return found
 
     def _begin(self, line: _Property) -> _Begin:
@@ -305,7 +307,7 @@ class _Calendar:
         elif (lasts := event.first("DURATION")) is not None:
             value = self._values(lasts)[0]
             if not isinstance(value, timedelta):
-                raise _wrong(lasts.line, f"{lasts.value[:64]!r} is no duration such as PT2H")
+                raise _wrong(lasts.line, f"{lasts.value[:64]!r} is not a duration such as PT2H")
             length = value
         # Some programs end a day when it begins, and some events never.
         return min(max(length, _DAY if begin.is_day else timedelta(0)), _LONGEST)
@@ -349,7 +351,7 @@ class _Calendar:
             if found is None and name in self._own_zones:
                 found = _told(self._own_zones[name], name, lambda: self._own_zone(name))
             if found is None:
-                message = f"the time zone {name[:64]!r} is not known, and not defined in the file"
+                message = f"the time zone {name[:64]!r} is unknown and is not defined in the file"
                 raise _wrong(line.line, message)
             self._zones[name] = found
         return self._zones[name]
@@ -398,7 +400,7 @@ def _told(line: int, text: str, read: Callable[[], _T]) -> _T:
     try:
         return read()
     except _UNREADABLE as error:
-        raise _wrong(line, f"{text[:64]!r} cannot be read: {str(error)[:100]}") from None
+        raise _wrong(line, f"{text[:64]!r} cannot be parsed: {str(error)[:100]}") from None
 
 
 def _wrong(line: int, message: str) -> Invalid:

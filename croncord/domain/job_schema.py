@@ -20,7 +20,7 @@ Schema = dict[str, Any]
 def one_or_many(schedule: Schema) -> Schema:
     """Return the schema of `schedule`, which may be one expression or a list of them."""
     return {
-        "description": "One expression, or a list of them",
+        "description": "A cron expression, or a list of them",
         "oneOf": [schedule["items"], {k: v for k, v in schedule.items() if k != "default"}],
         "default": "@manual",
     }
@@ -78,7 +78,7 @@ def file_schema() -> Schema:
     del job["$schema"]
     job["properties"]["script_file"] = {
         "type": "string",
-        "description": "A file beside this one that holds the script",
+        "description": "Path of the script, relative to this job file",
     }
     job["required"] = [name for name in job["required"] if name != "script"]
     job["oneOf"] = [{"required": ["script"]}, {"required": ["script_file"]}]

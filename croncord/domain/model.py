@@ -63,7 +63,7 @@ class Value(
 
 
 class Target(Value, frozen=True, kw_only=True):
-    """Which nodes may run a job, and how one of them is picked."""
+    """The nodes that may run a job, and the strategy for choosing among them."""
 
     labels: dict[Label, Label] = {}
     nodes: tuple[Name, ...] = ()
@@ -76,7 +76,7 @@ class Target(Value, frozen=True, kw_only=True):
 
 
 class Misfire(Value, frozen=True, kw_only=True):
-    """What becomes of ticks that were due while nothing could launch them."""
+    """The misfire policy: how to catch up on runs that could not start on time."""
 
     policy: Literal["skip", "run_once", "run_all"] = "run_once"
     window_seconds: Seconds = 3600
@@ -87,7 +87,7 @@ class Misfire(Value, frozen=True, kw_only=True):
 
 
 class Retries(Value, frozen=True, kw_only=True):
-    """How often a run that failed is tried again, and after how long."""
+    """The retry policy: how many times a failed run is retried, and the delay between attempts."""
 
     count: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     delay_seconds: Seconds = 10
@@ -97,7 +97,7 @@ class Retries(Value, frozen=True, kw_only=True):
 
 
 class Limits(Value, frozen=True, kw_only=True):
-    """Bounds on what one run may use."""
+    """Resource limits for one run."""
 
     log_bytes: Annotated[int, msgspec.Meta(ge=1024, le=1024 * MEGABYTE)] = 16 * MEGABYTE
     on_limit: Literal["truncate", "kill"] = "truncate"
@@ -122,14 +122,14 @@ Approver = Literal["none", "operator", "admin"]
 
 
 class Dependency(Value, frozen=True, kw_only=True):
-    """Another job after whose runs this one runs."""
+    """A workflow dependency: an upstream job, and the result that triggers this job."""
 
     job: Name
     on: Literal["success", "failure", "always"] = "success"
 
 
 class Parameter(Value, frozen=True, kw_only=True):
-    """What a person is asked before the job starts; the script finds the answer as a variable."""
+    """A parameter that is set when a run starts. The script gets it as an environment variable."""
 
     name: Variable
     title: Annotated[str, msgspec.Meta(max_length=200)] = ""
@@ -160,14 +160,14 @@ TimesText = Annotated[str, msgspec.Meta(max_length=11, pattern=TIMES_PATTERN)]
 
 
 class Period(Value, frozen=True, kw_only=True):
-    """From an instant up to another."""
+    """A time range with a start and an end."""
 
     start: datetime
     end: datetime
 
 
 class CalendarSpec(Value, frozen=True, kw_only=True):
-    """A named set of times, and whether jobs run in them or outside; see `croncord.calendars`."""
+    """A calendar: a named set of dates and times that allows or blocks scheduled runs."""
 
     name: Name
     kind: Literal["blackout", "allowed"] = "blackout"
@@ -206,7 +206,7 @@ class Calendar(Value, frozen=True, kw_only=True):
 
 
 class Retention(Value, frozen=True, kw_only=True):
-    """How much of a job's history is kept; None for the cluster's own limits."""
+    """How much run history to keep for a job. A null field uses the cluster's default."""
 
     runs: Annotated[int, msgspec.Meta(ge=1, le=10_000_000)] | None = None
     """How many of the newest; ticks that never started are counted by themselves."""
@@ -218,7 +218,7 @@ class Retention(Value, frozen=True, kw_only=True):
 
 
 class Origin(Value, frozen=True, kw_only=True):
-    """What a job came from, for importing it again."""
+    """The source of an imported job. A later import uses it to update the same job."""
 
     crontab: Text = ""
     """`/etc/cron.d/php on web1`; empty for a job that came from none."""
@@ -229,7 +229,7 @@ class Origin(Value, frozen=True, kw_only=True):
 
 
 class JobSpec(Value, frozen=True, kw_only=True):
-    """What a person says about a job. Defaults are those of the contract."""
+    """The definition of a job."""
 
     name: Name
     script: str
@@ -412,7 +412,7 @@ FREEZE_SECONDS_MAX: Final = 30
 
 
 class Freeze(Value, frozen=True, kw_only=True):
-    """Stand still for so long, as a machine does whose disk or hypervisor hangs."""
+    """A failover drill: the node freezes for this long, as if its disk or hypervisor hung."""
 
     seconds: Annotated[int, msgspec.Meta(ge=1, le=FREEZE_SECONDS_MAX)] = 10
 

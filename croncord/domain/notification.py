@@ -75,7 +75,7 @@ Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=20)]
 
 
 class Notify(_Value, frozen=True, kw_only=True):
-    """What is told about a job, and to whom."""
+    """A job's notification settings: the events to report and the channels to notify."""
 
     on: Kinds = ()
     """Empty: as the cluster's settings say."""
@@ -142,7 +142,7 @@ class Heartbeat(_Value, frozen=True, kw_only=True):
 
 
 class Route(_Value, frozen=True, kw_only=True):
-    """Jobs that tell channels of their own: those with a tag, or whose name begins so."""
+    """A routing rule: sends the notifications of jobs with a tag or name prefix to these channels."""
 
     tag: Annotated[str, msgspec.Meta(max_length=128)] = ""
     prefix: Annotated[str, msgspec.Meta(max_length=128)] = ""
@@ -154,7 +154,7 @@ WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 
 
 class ReportPlan(_Value, frozen=True, kw_only=True):
-    """A mail each week: what ran, failed and took longer."""
+    """Settings of the weekly report, which lists runs, failures and jobs that became slower."""
 
     channels: Channels = ()
     """Of kind `email`; empty: no report."""

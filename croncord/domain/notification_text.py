@@ -8,7 +8,7 @@ from croncord.ansi import readable
 from croncord.domain.notification import Notice
 from croncord.domain.preview import iso_utc
 
-_HOW = {"failed": "failed", "timed_out": "ran into its time limit"}
+_HOW = {"failed": "failed", "timed_out": "timed out"}
 _CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 """What calls a whole channel in chats that do not ask for `<!channel>`."""
 
@@ -18,25 +18,27 @@ def headline(notice: Notice) -> str:
     job = notice.job or "a job"
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_row(notice)}",
-        "recovery": f"{job} works again{_still(notice)}",
+        "recovery": f"{job} recovered{_still(notice)}",
         "success": f"{job} succeeded{_still(notice)}",
-        "missed": f"{job} was missed{_because(notice)}"
-        + (f", and {notice.more} more of its ticks" if notice.more else ""),
-        "lost": f"{job} is lost: nobody knows how its run ended{_because(notice)}",
-        "late": f"{job} is late: nothing has succeeded{_since(notice)}",
+        "missed": f"{job} missed a scheduled run{_because(notice)}"
+        + (f", and {notice.more} more" if notice.more else ""),
+        "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
+        "late": f"{job} is late: no successful run{_since(notice)}",
         "too_long": _deadline(job, notice)
-        or f"{job} takes too long: it has been running{_for(notice)}",
-        "approval": f"a run of {job} waits for approval",
+        or f"{job} is taking too long: it has been running{_for(notice)}",
+        "approval": f"a run of {job} is waiting for approval",
         "unusual": f"unusual run of {job}: {notice.detail}",
-        "no_quorum": f"{notice.node} sees no majority of the cluster: nothing starts from here",
-        "quorum": f"{notice.node} sees a majority of the cluster again",
-        "clock": f"the clock of {notice.node} was set back: next runs were worked out anew",
+        "no_quorum": f"{notice.node} has lost quorum and cannot start runs",
+        "quorum": f"{notice.node} has regained quorum",
+        "clock": f"the clock of {notice.node} was set back: upcoming runs were rescheduled",
         "calendar": f"the calendar {notice.calendar} "
         + (
-            "cannot be read from its address" if notice.detail else "is read from its address again"
+            "cannot be fetched from its URL"
+            if notice.detail
+            else "can be fetched from its URL again"
         ),
         "report": notice.detail.partition("\n")[0],
-        "test": "a test: notices arrive here",
+        "test": "this is a test notification",
     }
     return " ".join(sentences[notice.kind].split())
 
@@ -47,7 +49,7 @@ def text(notice: Notice, link: str = "") -> str:
     if link:
         lines.append(link)
     if said := output(notice):
-        lines += ["", "The end of its output:", said]
+        lines += ["", "Last lines of the logs:", said]
     return readable("\n".join(lines))
 
 
@@ -58,9 +60,11 @@ def circumstances(notice: Notice) -> list[str]:
     lines = []
     if notice.nominal_time is not None:
         where = f" on {notice.node}" if notice.node else ""
-        lines.append(f"Due {_clock(notice.nominal_time)}{where}, attempt {max(1, notice.attempt)}.")
+        lines.append(
+            f"Scheduled for {_clock(notice.nominal_time)}{where}, attempt {max(1, notice.attempt)}."
+        )
     if notice.detail and notice.kind != "unusual":
-        lines.append(f"By {notice.detail}." if notice.kind == "test" else notice.detail)
+        lines.append(f"Sent by {notice.detail}." if notice.kind == "test" else notice.detail)
     return [readable(line) for line in lines]
 
 
@@ -157,7 +161,7 @@ def _still(notice: Notice) -> str:
     if not notice.still:
         return ""
     others = "another node" if notice.still == 1 else f"{notice.still} other nodes"
-    return f" on {notice.node}, and is still in trouble on {others}"
+    return f" on {notice.node}, but still has an open alert on {others}"
 
 
 def _since(notice: Notice) -> str:
@@ -167,8 +171,8 @@ def _since(notice: Notice) -> str:
 def _deadline(job: str, notice: Notice) -> str:
     if notice.must_end_by is None:
         return ""
-    how = "has not ended" if notice.at >= notice.must_end_by else "will hardly end"
-    return f"{job} {how} by {_clock(notice.must_end_by)}"
+    how = "missed" if notice.at >= notice.must_end_by else "is likely to miss"
+    return f"{job} {how} its deadline of {_clock(notice.must_end_by)}"
 
 
 def _for(notice: Notice) -> str:

@@ -78,7 +78,9 @@ def read_value(parameter: Parameter, text: str) -> str:
         return _BOOLEANS[value.lower()]
     if parameter.kind == "secret" and len(value.strip()) < SECRET_CHARACTERS_MIN:
         least = SECRET_CHARACTERS_MIN
-        raise ValueError(f"must have at least {least} characters; a shorter one cannot be masked")
+        raise ValueError(
+            f"must have at least {least} characters; shorter secrets cannot be masked in logs"
+        )
     return value
 
 
@@ -86,7 +88,7 @@ def _number(text: str) -> str:
     """Return a number with a point, where many people write a comma."""
     if _THOUSANDS.fullmatch(text):
         whole, point = text.replace(",", ""), text.replace(",", ".")
-        raise ValueError(f"{text!r} could be {whole} or {point}: write one of them")
+        raise ValueError(f"{text!r} could be {whole} or {point}; write it in one of these forms")
     value = _WITH_COMMA.sub(r"\1.\2", text) if _WITH_COMMA.fullmatch(text) else text
     if not _NUMBER.fullmatch(value):
         raise ValueError(f"{text[:64]!r} is not a number such as 12 or 0.5")
@@ -136,7 +138,7 @@ def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[F
             yield FieldError(field, "names beginning with CRONCORD_ are set by CronCord")
         for other in ("environment", "secrets"):
             if parameter.name in getattr(spec, other):
-                yield FieldError(field, f"stands in `{other}` too: keep one of them")
+                yield FieldError(field, f"is also defined in `{other}`; remove one of the two")
         yield from _own_errors(parameter, field, check_pattern)
         yield from _schedule_errors(spec, parameter, f"{field}.by_schedule")
         if (
@@ -147,7 +149,7 @@ def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[F
             yield FieldError(
                 field,
                 f"is required and has no default, so the job could never start {cause}: "
-                "give it a default, or let the job be started by hand only",
+                "add a default, or make the job manual-only",
             )
 
 
@@ -156,21 +158,26 @@ def _own_errors(
 ) -> Iterator[FieldError]:
     kind = parameter.kind
     if kind == "choice" and not parameter.choices:
-        yield FieldError(f"{field}.choices", "are missing: a choice needs some")
+        yield FieldError(f"{field}.choices", "are required for a parameter of kind choice")
     elif kind != "choice" and parameter.choices:
-        yield FieldError(f"{field}.choices", f"are for the kind choice, not for {kind}")
+        yield FieldError(f"{field}.choices", f"apply only to the kind choice, not to {kind}")
     elif kind == "secret" and parameter.default:
-        message = "would be there for all to read; name a secret of the cluster in `secrets`"
+        message = "would be readable by anyone who can see the job; list a stored secret in `secrets` instead"
         yield FieldError(f"{field}.default", message)
     elif kind == "file" and parameter.default:
-        yield FieldError(f"{field}.default", "is for other kinds: a file is sent with each start")
+        yield FieldError(
+            f"{field}.default",
+            "is not allowed for the kind file: the file is uploaded with each run",
+        )
     elif parameter.default:
         try:
             read_value(parameter, parameter.default)
         except ValueError as error:
             yield FieldError(f"{field}.default", str(error))
     if parameter.pattern and kind not in {"text", "secret"}:
-        yield FieldError(f"{field}.pattern", f"is for the kinds text and secret, not for {kind}")
+        yield FieldError(
+            f"{field}.pattern", f"applies only to the kinds text and secret, not to {kind}"
+        )
     elif parameter.pattern and (wrong := check_pattern(parameter.pattern)):
         yield FieldError(f"{field}.pattern", wrong)
 
@@ -178,12 +185,14 @@ def _own_errors(
 def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterator[FieldError]:
     """Yield what is wrong with the values that a parameter has on some of the job's schedules."""
     if parameter.by_schedule and parameter.kind == "secret":
-        yield FieldError(field, "would be there for all to read")
+        yield FieldError(field, "would be readable by anyone who can see the job")
         return
     for expression, value in parameter.by_schedule.items():
         if expression not in spec.schedule:
             known = ", ".join(map(repr, spec.schedule))
-            yield FieldError(field, f"{expression[:64]!r} is none of the job's schedules: {known}")
+            yield FieldError(
+                field, f"{expression[:64]!r} is not one of the job's schedules: {known}"
+            )
         try:
             read_value(parameter, value)
         except ValueError as error:
@@ -202,7 +211,7 @@ def compile_error(pattern: str) -> str:
 
 def not_a_pattern(reason: str) -> str:
     """Return the error message for a pattern that `re` rejects for that reason."""
-    return f"is no regular expression: {reason}"
+    return f"is not a valid regular expression: {reason}"
 
 
 def _starts_by_itself(spec: JobSpec, parameter: Parameter) -> str:

@@ -15,7 +15,7 @@ from croncord.schedule.explain import explain
 
 
 class Preview(TypedDict):
-    """The next due times of a schedule and what to know about it."""
+    """A schedule's next run times, with a description and warnings."""
 
     times: list[str]
     """UTC, ISO 8601 with milliseconds and Z."""

@@ -84,20 +84,20 @@ def wrong_public_url(url: str) -> str:
     except ValueError:
         host = None
     if host is None or parts.scheme not in DEFAULT_PORTS or not url.isprintable() or " " in url:
-        return "is no web address"
+        return "is not a valid http or https URL"
     if not url.isascii():
-        return "has letters that browsers send in another form: copy it from the browser"
+        return "contains characters that browsers encode differently; copy the URL from the browser's address bar"
     if parts.query or parts.fragment:
-        return "must have nothing after its path"
+        return "must not have a query string or fragment"
     path = parts.path.rstrip("/")
     if (
         "//" in path
         or any(part in {".", ".."} for part in path.split("/"))
         or set(path) & set("\"'<>")
     ):
-        return "has a path that no browser asks for as it stands"
+        return "has a path that browsers would rewrite"
     if path and path.split("/")[1] in OWN_PATHS:
-        return f"has a path that is CronCord's own: /{path.split('/')[1]}"
+        return f"has a path that CronCord uses itself: /{path.split('/')[1]}"
     return ""
 
 

@@ -65,7 +65,7 @@ class GivenFiles(Value, frozen=True, kw_only=True):
 
 
 class Messages(Value, frozen=True, kw_only=True):
-    """What a script told about itself; see `croncord.messages`."""
+    """The annotations, outputs and progress that a script reported."""
 
     progress: float | None = None
     """Percent."""

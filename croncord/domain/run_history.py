@@ -32,7 +32,7 @@ def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
     """Tell a row from its decision to where it stands; `spec` is the definition it pinned."""
     told = [_due(run, spec), _decision(run, spec)]
     if run.approval is not None and run.approval.at is not None:
-        text = f"{actor(run.approval.by)} approved it."
+        text = f"{actor(run.approval.by)} approved the run."
         told.append(Step(at=run.approval.at, text=text, rule="approver"))
     for attempt in run.attempts:
         told += _attempt(attempt, spec)
@@ -72,15 +72,15 @@ def approver(run: Run) -> str:
 
 _DUE = MappingProxyType(
     {
-        Trigger.SCHEDULE: "The schedule made it due",
-        Trigger.CATCH_UP: "The schedule made it due; nothing could launch it then",
-        Trigger.EVERY_NODE: "The schedule made it due on every matching node",
-        Trigger.BACKFILL: "Asked for as a backfill of this tick",
-        Trigger.AFTER: "Due because a run of a job that it runs after ended",
-        Trigger.MANUAL: "Asked for by hand",
-        Trigger.RETRY: "A new attempt was due",
-        Trigger.ELSEWHERE: "It ran outside of the cluster",
-        Trigger.TRIAL: "Tried before it is saved",
+        Trigger.SCHEDULE: "The run was scheduled",
+        Trigger.CATCH_UP: "The run could not start on time; it was scheduled",
+        Trigger.EVERY_NODE: "The run was scheduled on every matching node",
+        Trigger.BACKFILL: "A backfill requested the run for a past scheduled time",
+        Trigger.AFTER: "An upstream job finished",
+        Trigger.MANUAL: "The run was started manually",
+        Trigger.RETRY: "A retry was due",
+        Trigger.ELSEWHERE: "The job ran outside the cluster",
+        Trigger.TRIAL: "A test run was started",
     }
 )
 
@@ -89,16 +89,16 @@ def _due(run: Run, spec: JobSpec | None) -> Step:
     because = _DUE[run.trigger]
     if run.trigger is Trigger.EVERY_NODE and run.by:
         is_boot = spec is not None and spec.target.on_boot and not spec.target.on_join
-        came = "'s machine has started" if is_boot else " joined the cluster"
+        came = " booted" if is_boot else " joined the cluster"
         because = f"{_node(run.by)}{came}"
-    text = f"{because}, at {when(run.nominal_time)}"
+    text = f"{because} at {when(run.nominal_time)}"
     if spec is not None and spec.timezone != "UTC":
         local = run.nominal_time.astimezone(zone_info(spec.timezone))
         text += f" ({local:%Y-%m-%d %H:%M:%S} in {spec.timezone})"
     if run.target:
         text += f", for {run.target}"
     if run.shard_count > 1:
-        text += f" (part {run.shard_index + 1} of {run.shard_count})"
+        text += f" (shard {run.shard_index + 1} of {run.shard_count})"
     rules = {
         Trigger.CATCH_UP: "misfire",
         Trigger.EVERY_NODE: "target.every_node",
@@ -112,36 +112,36 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
     node = _node(run.decided_by)
     term = run.decided_term or None
     if run.trigger in (Trigger.MANUAL, Trigger.BACKFILL, Trigger.TRIAL):
-        return Step(at=run.decided_at, text=f"{actor(run.by or run.decided_by)} asked for it.")
+        return Step(at=run.decided_at, text=f"{actor(run.by or run.decided_by)} requested the run.")
     if run.trigger is Trigger.ELSEWHERE:
-        return Step(at=run.decided_at, text=f"{actor(run.by)} reported how it ended.")
+        return Step(at=run.decided_at, text=f"{actor(run.by)} reported the result.")
     if run.trigger is Trigger.AFTER:
         upstream = f"run {run.upstream}" if run.upstream else "a run of another job"
-        text = f"It follows from the end of {upstream}, as the cluster recorded that."
+        text = f"The run was triggered when {upstream} finished."
         return Step(at=run.decided_at, text=text, rule="after")
     at_once = run.finished_at == run.decided_at and run.claimed_at is None and not run.attempts
     if at_once and run.reason is not None and run.kill is None:
-        text = _capital(f"{actor(run.decided_by)} decided that it is {_said(run.state)}")
+        text = _capital(f"{actor(run.decided_by)} recorded the run as {_said(run.state)}")
         return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
     late = (run.decided_at - run.nominal_time).total_seconds()
-    text = f"{actor(run.decided_by)} decided to launch it"
+    text = f"{actor(run.decided_by)} decided to start the run"
     if run.trigger is Trigger.CATCH_UP:
-        policy = spec.misfire.policy if spec else "its misfire policy"
-        text += f", {span(late)} late, because misfire is {policy}"
+        policy = f"the misfire policy is {spec.misfire.policy}" if spec else "of the misfire policy"
+        text += f" {span(late)} late, because {policy}"
     return Step(at=run.decided_at, text=f"{_capital(text)}.", node=node, term=term)
 
 
 def _attempt(attempt: Attempt, spec: JobSpec | None) -> Iterator[Step]:
     number = f"Attempt {attempt.number}"
     if attempt.claimed_at is not None:
-        text = f"{number}: {attempt.node} took it."
+        text = f"{number}: {attempt.node} accepted the run."
         yield Step(at=attempt.claimed_at, text=text, node=attempt.node)
     ended = _ending(attempt.state, attempt.exit_code, attempt.signal)
     why = f": {REASONS[attempt.reason](spec)}" if attempt.reason else ""
     rule = "delivery" if attempt.state is RunState.LOST else "retries"
     yield Step(
         at=attempt.finished_at,
-        text=f"{number} on {attempt.node or 'no node'} {ended}{why}. A further attempt was granted.",
+        text=f"{number} on {attempt.node or 'no node'} {ended}{why}. Another attempt was scheduled.",
         node=attempt.node or None,
         rule=rule,
     )
@@ -152,29 +152,31 @@ def _standing(run: Run, spec: JobSpec | None) -> Iterator[Step]:
     if run.assigned_at is not None and run.node is not None:
         yield Step(
             at=run.assigned_at,
-            text=f"{_capital(actor(run.assigned_by))} gave {attempt or 'it '}to {run.node}.",
+            text=f"{_capital(actor(run.assigned_by))} assigned {attempt or 'the run '}to {run.node}.",
             node=_node(run.assigned_by),
             term=run.assigned_term or None,
             rule=f"target.strategy {spec.target.strategy}" if spec else "target",
         )
     if run.claimed_at is not None:
-        text = f"{run.node} took it, and the cluster agreed."
+        text = f"{run.node} accepted the run, and the cluster committed that."
         yield Step(at=run.claimed_at, text=text, node=run.node)
     if run.started_at is not None:
-        where = run.node or "a machine outside of the cluster"
+        where = run.node or "a host outside the cluster"
         text = f"The script started on {where}"
         late = (run.started_at - run.due_at).total_seconds()
         text += f", {span(late)} after it was due" if late >= 1 else ""
         yield Step(at=run.started_at, text=f"{text}.", node=run.node)
     if run.reconnected is not None:
-        text = f"{run.node} had been silent, and the run was given up as lost."
+        text = f"{run.node} was unreachable, so the run was marked as lost."
         yield Step(at=run.reconnected.lost_at, text=text, rule="node silence")
-        text = f"{run.node} was back and told what became of it; the run counts again."
+        text = (
+            f"{run.node} reconnected and reported the run's status, so the run is no longer lost."
+        )
         yield Step(at=run.reconnected.at, text=text, node=run.node)
     if run.kill is not None:
         yield Step(
             at=run.kill.requested_at,
-            text=f"{_capital(actor(run.kill.by))} asked for its end.",
+            text=f"{_capital(actor(run.kill.by))} requested to kill the run.",
             rule=run.kill.reason,
         )
     yield _now_or_end(run, spec)
@@ -184,22 +186,25 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     reason = f": {REASONS[run.reason](spec)}" if run.reason else ""
     detail = f" ({run.detail})" if run.detail else ""
     if run.state is RunState.RUNNING:
-        return Step(at=None, text=f"It is running on {run.node} now.", node=run.node)
+        return Step(at=None, text=f"The run is in progress on {run.node}.", node=run.node)
     if run.state is RunState.PENDING and run.node is not None:
-        text = f"It waits for {run.node} to take it, not before {when(run.due_at)}."
+        text = f"The run is waiting for {run.node} to accept it, and starts no earlier than {when(run.due_at)}."
         return Step(at=None, text=text, node=run.node)
     if run.awaits_approval:
-        text = f"It waits for {approver(run)} to approve it."
+        text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
     if run.state is RunState.PENDING:
-        until = reason or f" until it is due at {when(run.due_at)}, or until its turn comes"
-        return Step(at=None, text=f"It waits{until}{detail}.", rule=_rule(run.reason))
+        until = (
+            reason
+            or f" until it is due at {when(run.due_at)}, or until the runs ahead of it have finished"
+        )
+        return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
     ended = _ending(run.state, run.exit_code, run.signal)
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
     by = "" if by_itself else f" by {actor(run.ended_by)}"
     return Step(
         at=run.finished_at,
-        text=f"It {ended}{by}{reason}{detail}.",
+        text=f"The run {ended}{by}{reason}{detail}.",
         node=_node(run.ended_by) or run.node,
         term=run.ended_term or None,
         rule=_rule(run.reason),
@@ -208,7 +213,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
 
 def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
     if signal is not None and state is RunState.FAILED:
-        return f"failed: signal {signal} ended it"
+        return f"was terminated by signal {signal}"
     if state is RunState.FAILED and exit_code is not None:
         return f"failed with exit status {exit_code}"
     return _ENDINGS[state]
@@ -216,15 +221,15 @@ def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
 
 _ENDINGS = MappingProxyType(
     {
-        RunState.PENDING: "waits",
-        RunState.RUNNING: "runs",
-        RunState.SUCCEEDED: "succeeded, with exit status 0",
+        RunState.PENDING: "is queued",
+        RunState.RUNNING: "is running",
+        RunState.SUCCEEDED: "succeeded with exit status 0",
         RunState.FAILED: "failed",
-        RunState.TIMED_OUT: "was ended at its time limit",
+        RunState.TIMED_OUT: "timed out",
         RunState.KILLED: "was killed",
         RunState.SKIPPED: "was skipped",
         RunState.MISSED: "was missed",
-        RunState.LOST: "was given up as lost: it may or may not have finished",
+        RunState.LOST: "was lost, and may or may not have finished",
     }
 )
 
@@ -248,15 +253,17 @@ def _rule(reason: Reason | None) -> str | None:
 
 def _misfire(spec: JobSpec | None) -> str:
     if spec is None:
-        return "the misfire policy launches it no more"
+        return "the misfire policy does not catch up on it"
     misfire = spec.misfire
     within = f"within {span(misfire.window_seconds)}"
     if misfire.policy == "skip":
-        return "misfire is skip, so nothing is caught up"
+        return "the misfire policy is skip, so missed runs are not caught up"
     if misfire.policy == "run_once":
-        return f"misfire is run_once, so only the newest missed tick {within} is caught up"
+        return (
+            f"the misfire policy is run_once, so only the newest missed run {within} is caught up"
+        )
     most = f"the newest {misfire.max_runs} " if misfire.max_runs else ""
-    return f"misfire is run_all, so {most}ticks {within} are caught up and no others"
+    return f"the misfire policy is run_all, so only {most}missed runs {within} are caught up"
 
 
 Sentence = Callable[[JobSpec | None], str]
@@ -268,48 +275,56 @@ def _plain(text: str) -> Sentence:
 
 REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
     {
-        Reason.OVERLAP: _plain("an earlier run of the job was still in hand, and overlap is skip"),
+        Reason.OVERLAP: _plain(
+            "the previous run was still active, and the concurrency policy is skip"
+        ),
         Reason.PAUSED: _plain("the job was paused"),
         Reason.CLUSTER_PAUSED: _plain("the cluster was paused"),
         Reason.CALENDAR: _plain("a calendar of the job does not allow this time"),
-        Reason.DST_GAP: _plain("the clocks went forward over this time"),
-        Reason.DST_REPEAT: _plain("the clocks went back, and the first pass of this time counted"),
-        Reason.QUEUE_FULL: _plain("as many runs as the overlap policy allows waited already"),
+        Reason.DST_GAP: _plain("a daylight saving change skipped this time"),
+        Reason.DST_REPEAT: _plain(
+            "a daylight saving change repeated this time, and only the first occurrence counts"
+        ),
+        Reason.QUEUE_FULL: _plain("the queue that the concurrency policy allows was full"),
         Reason.LOCK_HELD: _plain("another run holds a lock that the job needs"),
-        Reason.REPLACED: _plain("a newer run took its place, because overlap is replace"),
-        Reason.LATE: lambda spec: f"it was decided too late; {_misfire(spec)}",
+        Reason.REPLACED: _plain(
+            "a newer run replaced it, because the concurrency policy is replace"
+        ),
+        Reason.LATE: lambda spec: f"the scheduler got to it too late; {_misfire(spec)}",
         Reason.NO_QUORUM: lambda spec: (
-            f"no leader had a majority when it was due; {_misfire(spec)}"
+            f"the cluster had no quorum at the scheduled time; {_misfire(spec)}"
         ),
         Reason.NO_TARGET: _plain("no node of the cluster matches the job's target"),
         Reason.NO_CAPACITY: _plain(
-            "every matching node was full, or short of memory, disk or processes"
+            "every matching node was at its run limit, or low on memory, disk or processes"
         ),
-        Reason.NODE_DOWN: _plain("no matching node answered, or the node that had it fell silent"),
-        Reason.NODE_RESTARTED: _plain("its node restarted and cannot tell how it ended"),
+        Reason.NODE_DOWN: _plain(
+            "no matching node was reachable, or the assigned node became unreachable"
+        ),
+        Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
         Reason.START_FAILED: _plain("the script could not be started"),
-        Reason.DEPENDENCY_FAILED: _plain("the job it runs after did not succeed"),
-        Reason.LIMIT_MEMORY: _plain("it used more memory than its limit"),
-        Reason.LIMIT_PROCESSES: _plain("it started more processes than its limit"),
-        Reason.RUNNER_KILLED: _plain("what watched over the script was killed"),
-        Reason.LIMIT_LOG: _plain("it printed more than its limit"),
+        Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
+        Reason.LIMIT_MEMORY: _plain("it exceeded its memory limit"),
+        Reason.LIMIT_PROCESSES: _plain("it exceeded its process limit"),
+        Reason.RUNNER_KILLED: _plain("the process that supervised the script was killed"),
+        Reason.LIMIT_LOG: _plain("it exceeded its log size limit"),
         Reason.LIMIT_UNSUPPORTED: _plain(
-            "no matching node may use control groups, which limits.cpu_percent needs"
+            "no matching node can use cgroups, which limits.cpu_percent requires"
         ),
-        Reason.REQUESTED: _plain("somebody asked for its end"),
+        Reason.REQUESTED: _plain("a user requested this"),
         Reason.TIMEOUT: lambda spec: (
-            "its time limit passed"
+            "it exceeded its timeout"
             if spec is None or spec.timeout_seconds is None
-            else f"its time limit of {span(spec.timeout_seconds)} passed"
+            else f"it exceeded its timeout of {span(spec.timeout_seconds)}"
         ),
-        Reason.EXPIRED: _plain("nobody approved it in time"),
-        Reason.REFUSED: _plain("it needed an approval, and that was refused"),
+        Reason.EXPIRED: _plain("it was not approved in time"),
+        Reason.REFUSED: _plain("its approval request was rejected"),
         Reason.DELETED: _plain("the job was deleted"),
         Reason.RESTORED: _plain(
-            "the cluster was restored from a backup, which never launches what lies in the past"
+            "the cluster was restored from a backup, and a restore does not start runs from the past"
         ),
         Reason.CLOCK_SET_BACK: _plain(
-            "the clock was set back, and the next tick was worked out anew"
+            "the clock was set back, and the next scheduled time was recalculated"
         ),
     }
 )

@@ -64,7 +64,7 @@ def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
         return None
     took = _usual([seconds_of(row) or 0.0 for row in rows])
     if took.is_far_above(seconds) and seconds - took.high > SECONDS:
-        so_far = "went on for over" if run.is_open else "took"  # also read when it has ended
+        so_far = "ran for over" if run.is_open else "took"  # also read when it has ended
         return Finding("longer", f"{so_far} {_span(seconds)}; {_took(took)}")
     if run.state is not RunState.SUCCEEDED:
         return None

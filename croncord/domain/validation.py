@@ -127,7 +127,7 @@ def _check_size(fields: Mapping[str, Any]) -> None:
             if isinstance(item, dict | list | tuple):
                 left -= len(item)
                 if left < 0:
-                    message = f"is too large: a job may have at most {ENTRIES_MAX} entries in all"
+                    message = f"is too large: a job may have at most {ENTRIES_MAX} entries in total"
                     raise Invalid([FieldError(str(name)[:64], message)])
                 pending += item.values() if isinstance(item, dict) else item
 
@@ -184,11 +184,11 @@ def name_errors(name: object) -> Iterator[FieldError]:
     if name != name.strip():
         yield FieldError("name", "must not begin or end with a space")
     elif name in {".", ".."}:
-        yield FieldError("name", "must not be `.` or `..`, which mean something else in addresses")
+        yield FieldError("name", "must not be `.` or `..`, which have a special meaning in URLs")
     elif strange := next((c for c in name if _is_invisible(c)), None):
         yield FieldError(
             "name",
-            f"must not contain the character U+{ord(strange):04X}, which cannot be seen",
+            f"must not contain the character U+{ord(strange):04X}, which is invisible",
         )
 
 
@@ -208,11 +208,11 @@ def look_alike_errors(name: str, field: str = "name") -> Iterator[FieldError]:
     the same in every list.
     """
     if " ".join(name.split()) != name:
-        yield FieldError(field, "must have plain single spaces only, between its words")
+        yield FieldError(field, "must separate words with single regular spaces")
         return
     for before, character in zip(" " + name, name, strict=False):
         if _leaves_no_mark(character) and not (character in _JOINERS and _is_joined(before)):
-            message = f"must not contain the character U+{ord(character):04X}, which cannot be seen"
+            message = f"must not contain the character U+{ord(character):04X}, which is invisible"
             yield FieldError(field, message)
             return
 
@@ -252,7 +252,7 @@ def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
     if not 1 <= len(schedule) <= SCHEDULES_MAX:
         yield FieldError(
             "schedule",
-            f"has {len(schedule)} expressions; write 1 to {SCHEDULES_MAX}, `@manual` for none",
+            f"has {len(schedule)} expressions; specify 1 to {SCHEDULES_MAX}, or `@manual` for no schedule",
         )
         return
     for expr in schedule:
@@ -272,7 +272,7 @@ def _script_errors(script: str) -> Iterator[FieldError]:
     elif "\0" in script:
         where = script.count("\n", 0, script.index("\0")) + 1
         yield FieldError(
-            "script", f"line {where} holds a NUL character: this is not a text file in UTF-8"
+            "script", f"line {where} contains a NUL character; the script must be UTF-8 text"
         )
 
 
@@ -289,18 +289,18 @@ def _directory_errors(directory: str) -> Iterator[FieldError]:
 
 def _user_errors(user: str) -> Iterator[FieldError]:
     if user and not _USER.fullmatch(user):
-        yield FieldError("user", "must be the name of a user of the machine, such as www-data")
+        yield FieldError("user", "must be a Unix user name, such as www-data")
 
 
 def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[FieldError]:
     if spec.start_at and spec.end_at and spec.end_at <= spec.start_at:
         yield FieldError("end_at", "must be after start_at")
     if both := next((name for name in spec.secrets if name in spec.environment), None):
-        yield FieldError("secrets", f"{both} is a variable of `environment` too")
+        yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
     names = [name_and_places(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
-        yield FieldError("locks", f"names {twice} twice")
+        yield FieldError("locks", f"lists {twice} twice")
     retries = spec.retries
     if retries.max_delay_seconds < retries.delay_seconds:
         yield FieldError(

@@ -61,7 +61,5 @@ def wrong_body(body: str) -> str:
         return f"must be JSON: {error}"
     unknown = sorted({found[1] for found in _NAME.finditer(body)} - NAMES.keys())
     if unknown:
-        return (
-            f"{{{unknown[0]}}} is no name; there are {', '.join(f'{{{name}}}' for name in NAMES)}"
-        )
+        return f"{{{unknown[0]}}} is not a known placeholder; use one of {', '.join(f'{{{name}}}' for name in NAMES)}"
     return ""

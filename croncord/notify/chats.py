@@ -144,7 +144,7 @@ async def teams(to: Address, told: Told) -> Receipt:
 
 def _ran_or_will_run(answer: Answer) -> str | None:
     if answer.status == 202:
-        return "the workflow was started; its run history says how it ended"
+        return "the Teams workflow was started; see its run history in Teams for the result"
     return "" if answer.said.strip() in ("", "1") else None
 
 

@@ -27,7 +27,7 @@ async def run_command(
     """Run the program and feed it. Raises Undelivered."""
     path = allowed.get(name)
     if path is None:
-        message = f"{node} allows no command named {name}: start it with --notify-command"
+        message = f"{node} does not allow the command {name}; start the node with --notify-command"
         raise DeliveryError(message, reached=False)
     environment = {
         "PATH": os.environ.get("PATH", os.defpath),
@@ -68,7 +68,7 @@ async def _end_of(process: Process, name: str) -> int:
         async with asyncio.timeout(TIMEOUT_SECONDS):
             return await process.wait()
     except TimeoutError:
-        message = f"{name} did not end within {TIMEOUT_SECONDS:.0f} s"
+        message = f"{name} did not finish within {TIMEOUT_SECONDS:.0f} s"
         raise DeliveryError(message, reached=True) from None
     finally:
         if process.returncode is None:

@@ -32,7 +32,7 @@ def deadlines(state: ClusterState, now: datetime) -> Iterator[Deadline]:
             began = run.started_at or run.claimed_at or now
             rest = (at - now).total_seconds()
             if usual - (now - began).total_seconds() > rest:
-                detail = f"It usually takes {span(round(usual))}; {span(round(rest))} are left."
+                detail = f"The job usually takes {span(round(usual))}; the deadline is in {span(round(rest))}."
                 yield Deadline(run_id=run.id, at=at, detail=detail)
 
 

@@ -48,8 +48,8 @@ class Heartbeat:
             trouble = str(failure)
         if trouble != self._trouble:
             log.warning(
-                "the heartbeat %s",
-                f"fails: {trouble}" if trouble else "is taken again",
+                "the cluster heartbeat %s",
+                f"is failing: {trouble}" if trouble else "is working again",
                 extra={"action": "heartbeat"},
             )
         self._trouble = trouble

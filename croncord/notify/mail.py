@@ -49,31 +49,33 @@ class Mailer:
             async with asyncio.timeout(TOTAL_SECONDS):
                 refused = await work
         except TimeoutError:
-            raise DeliveryError(f"{smtp.host} takes too long to answer", reached=False) from None
+            raise DeliveryError(f"{smtp.host} did not respond in time", reached=False) from None
         except smtplib.SMTPResponseException as error:
             is_busy = 400 <= error.smtp_code < 500
             words = _answer(error.smtp_code, error.smtp_error)
-            raise DeliveryError(f"{smtp.host} answered {words}", reached=not is_busy) from None
+            raise DeliveryError(
+                f"{smtp.host} responded with {words}", reached=not is_busy
+            ) from None
         except ssl.SSLCertVerificationError:
-            message_ = f"the certificate of {smtp.host} is not one that this machine trusts"
+            message_ = f"the certificate of {smtp.host} is not trusted by this node"
             raise DeliveryError(message_, reached=False) from None
         except (smtplib.SMTPException, OSError, ValueError) as error:
             words = str(error)[:_SHOWN_CHARACTERS] or type(error).__name__
             raise DeliveryError(f"{smtp.host}: {words}", reached=False) from None
         if len(refused) == len(receivers) and not others_have_it:
             # Nobody has it yet, and the fault may be ours: all of them are tried again.
-            raise DeliveryError(f"{smtp.host} refuses {_refusals(refused)}", reached=True)
+            raise DeliveryError(f"{smtp.host} rejected {_refusals(refused)}", reached=True)
         for_good = {to: said for to, said in refused.items() if said[0] >= 500}
         later = {to: said for to, said in refused.items() if to not in for_good}
-        told = f"not taken for {_refusals(for_good)}" if for_good else ""
+        told = f"rejected for {_refusals(for_good)}" if for_good else ""
         if later:
             raise DeliveryError(
-                f"{smtp.host} refuses {_refusals(later)}",
+                f"{smtp.host} rejected {_refusals(later)}",
                 reached=True,
                 left=tuple(later),
                 refused=told,
             )
-        return Receipt(f"{smtp.host} took it", told)
+        return Receipt(f"{smtp.host} accepted the message", told)
 
     def close(self) -> None:
         """Let go of the threads; what is under way there is not waited for."""

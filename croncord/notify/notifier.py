@@ -115,7 +115,11 @@ class Notifier:
             wait_seconds = await self._tick(status)
         except CronCordError as error:
             # No quorum, or an unknown outcome: the deliveries stay agreed, the next round goes on.
-            log.warning("could not note deliveries: %s", error, extra={"action": "notify_failed"})
+            log.warning(
+                "could not record notification deliveries: %s",
+                error,
+                extra={"action": "notify_failed"},
+            )
             wait_seconds = RETRY_SECONDS
         await self._pause(wait_seconds)
 
@@ -208,12 +212,15 @@ class Notifier:
             receipt, failure = Receipt(refused=error.refused), error
         except Exception:
             # A fault of ours: this delivery is noted as failed and tried again, the others go on.
-            log.exception("handing a notice to %s broke", name)
-            message = "CronCord broke while it handed the notice over; see its log"
+            log.exception("internal error while sending a notification to %s", name)
+            message = "internal error while sending the notification; see the daemon log"
             failure = DeliveryError(message, reached=True)
         for told in filter(None, (receipt.refused, failure and (str(failure) or "unknown"))):
             log.warning(
-                "a notice was not taken by %s: %s", name, told, extra={"action": "undelivered"}
+                "could not deliver a notification to %s: %s",
+                name,
+                told,
+                extra={"action": "undelivered"},
             )
         self._note(delivery, failure, receipt)
         return self._may_go_on(name, failure)

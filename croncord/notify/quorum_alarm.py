@@ -77,7 +77,8 @@ class QuorumAlarm:
             )
             if len(self._waiting) > _WAITING_MAX:
                 log.error(
-                    "%s was told nothing of a loss of quorum", self._waiting.popleft().channel
+                    "channel %s was not notified of the loss of quorum",
+                    self._waiting.popleft().channel,
                 )
 
     async def _say(self) -> None:
@@ -94,7 +95,9 @@ class QuorumAlarm:
                     continue
                 await self._send(self._replica.state, channel, delivery)
             except DeliveryError as failure:
-                log.warning("%s was not told of the quorum: %s", channel.name, failure)
+                log.warning(
+                    "could not send the quorum notification to %s: %s", channel.name, failure
+                )
                 silent.add(channel.name)
                 left = failure.left or delivery.left
                 kept.append(msgspec.structs.replace(delivery, tries=delivery.tries + 1, left=left))

@@ -80,7 +80,7 @@ def words(week: Week, before: Week, until: datetime) -> str:
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.failed for tally in week.values())
     counted = f"{_count(runs, 'run')} of {_count(len(week), 'job')}, {failed or 'none'} failed"
-    lines = [f"the week until {_time(until)}: {counted}"]
+    lines = [f"weekly report up to {_time(until)}: {counted}"]
     lines += _part("Failed", _failures(week))
     lines += _part("Took longer than the week before", _longer(week, before))
     lines += _part("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
@@ -141,7 +141,7 @@ class WeeklyReport:
             try:
                 await self.look()
             except CronCordError as error:
-                log.warning("the weekly report has to wait: %s", error)
+                log.warning("the weekly report is postponed: %s", error)
             await self._clock.sleep(LOOK_SECONDS)
 
     async def look(self) -> None:

@@ -83,7 +83,7 @@ class Senders:
         url, cluster_id = state.notify_rule.reached_at, state.cluster_id
         smtp = state.notify_rule.smtp
         if not smtp.host:
-            raise DeliveryError("the cluster's settings name no SMTP server", reached=False)
+            raise DeliveryError("no SMTP server is set in the notification settings", reached=False)
         left = delivery.left
         receivers = [to for to in channel.to if not left or to in left]
         if not receivers:
@@ -108,7 +108,7 @@ class Senders:
         try:
             return self._vault.open(name, sealed)
         except StoreError:
-            message = "its address cannot be read: the cluster secret was changed, set it again"
+            message = "the channel's URL cannot be decrypted because the cluster secret changed; set the channel again"
             raise DeliveryError(message, reached=False) from None
 
 

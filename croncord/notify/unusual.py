@@ -53,7 +53,7 @@ class UnusualRuns:
             try:
                 await self.look()
             except CronCordError as error:
-                log.warning("unusual runs could not be noted: %s", error)
+                log.warning("could not record unusual runs: %s", error)
 
     async def look(self) -> None:
         """Have agreed what is unusual now."""

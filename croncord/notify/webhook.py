@@ -118,7 +118,7 @@ async def _request(
     host = urlsplit(url).hostname or "the host"
     is_busy = status >= 500 or status == 429
     raise DeliveryError(
-        f"{host} answered {status}" + (f": {words}" if words else ""),
+        f"{host} responded with HTTP {status}" + (f": {words}" if words else ""),
         reached=not is_busy,
         wait_seconds=_wait_seconds(answer) if is_busy else None,
     )

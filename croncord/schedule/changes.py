@@ -42,10 +42,10 @@ class ClockChange(NamedTuple):
 
     def _gap_outcome(self, count: int) -> str:
         if self.runs == 0:
-            return f"these {count} runs are left out" if count > 1 else "that run is left out"
+            return f"these {count} runs are skipped" if count > 1 else "that run is skipped"
         at = _clock(self.instant.astimezone(self.zone.info).replace(tzinfo=None))
         if count > 1:
-            return f"one run at {at} stands for these {count}"
+            return f"one run at {at} replaces these {count}"
         return f"that run starts at {at}"
 
     def _repeat_outcome(self, count: int) -> str:

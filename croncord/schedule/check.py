@@ -23,10 +23,10 @@ def check_schedule(expr: str, tz: str, dst: str = "cron", *, after: datetime = L
         return
     rule = schedule.table.rule
     if schedule.table.next_day(to_seconds(after) // 86400) is None:
-        raise ScheduleError(f"never fires: {_missing_date(rule)}")
+        raise ScheduleError(f"never runs: {_missing_date(rule)}")
     raise ScheduleError(
-        f"never fires: its times always fall into the hour that clocks in {tz} skip",
-        hint="Choose another hour, or the clock-change policy `once`.",
+        f"never runs: its times always fall into the hour that clocks in {tz} skip",
+        hint="Choose another hour, or set the daylight saving policy (`dst`) to `once`.",
     )
 
 

@@ -104,7 +104,7 @@ def _check_text(expr: str) -> None:
     strange = next((c for c in expr if not (" " <= c <= "~" or c == "\t")), None)
     if strange is not None:
         raise ScheduleError(
-            f"holds the character U+{ord(strange):04X}; only printable ASCII is allowed"
+            f"contains the character U+{ord(strange):04X}; only printable ASCII is allowed"
         )
     if not expr.strip():
         raise ScheduleError("is empty", hint="Write `@manual` for a job without a schedule.")
@@ -113,14 +113,14 @@ def _check_text(expr: str) -> None:
 def _unknown_word(word: str, rest: str) -> ScheduleError:
     if word == "@reboot":
         return ScheduleError(
-            "@reboot is an event on one machine, not a time, and is not supported",
+            "@reboot is not supported as a schedule; set target.on_boot (--on-boot) instead",
             hint="Use `@manual` with `target.on_boot` (`--on-boot`).",
         )
     if word in _WORDS:
-        return ScheduleError(f"{word} stands alone; {rest!r} after it means nothing")
+        return ScheduleError(f"{word} takes no argument; remove {rest!r}")
     close = difflib.get_close_matches(word[:32], _WORDS, n=1)
-    known = f"did you mean {close[0]}?" if close else f"known are {', '.join(_WORDS)}"
-    return ScheduleError(f"{word!r} is not known; {known}")
+    known = f"did you mean {close[0]}?" if close else f"use one of {', '.join(_WORDS)}"
+    return ScheduleError(f"{word!r} is not a known schedule; {known}")
 
 
 def _period(text: str) -> int:
@@ -146,7 +146,7 @@ def _instant_text(text: str) -> str:
     except ValueError:
         raise ScheduleError(
             f"@at: {text!r} is not a time such as 2027-01-01T00:00:00Z, "
-            "or 2027-01-01T00:00:00 on the clock of the job's zone"
+            "or 2027-01-01T00:00:00 in the job's time zone"
         ) from None
     if not 1970 < moment.year < 2199:
         raise ScheduleError("@at: the year must be between 1971 and 2198")

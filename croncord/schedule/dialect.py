@@ -67,7 +67,7 @@ def canonical_cron(text: str, hash_key: str) -> str:
     columns = text.lower().split()
     if len(columns) > 5 and (command := _command(text)):
         raise ScheduleError(
-            f"{command!r} is no part of a schedule; the command of a crontab line goes into the script"
+            f"{command!r} is not part of a schedule; put the command of a crontab line in the script"
         )
     if len(columns) not in {5, 6}:
         raise ScheduleError(_count(len(columns)), hint=_COUNT_HINT)
@@ -103,22 +103,22 @@ _COUNT_HINT = "For example `30 2 * * *` runs at 02:30 every day."
 
 def _count(n: int) -> str:
     if n == 7:
-        return "a year field is not supported; use start_at and end_at to bound a job in time"
+        return "a year field is not supported; use start_at and end_at to limit when a job runs"
     words = f"has {n} field" + ("" if n == 1 else "s") if n else "is empty"
     return (
         f"{words}; cron needs 5 (minute, hour, day of month, month, weekday), "
-        "or 6 with the second first"
+        "or 6 with seconds first"
     )
 
 
 def _column(field: Field, column: str, hash_key: str) -> str:
     if column == "?":
         if field not in (DAY, WEEKDAY):
-            raise _wrong(field, "? may stand only for the day of month or the weekday")
+            raise _wrong(field, "? is allowed only in the day of month and weekday fields")
         return "*"
     items = [_item(field, item, hash_key) for item in column.split(",")]
     if field is DAY and len(items) > 1 and any("w" in i for i in items):
-        raise _wrong(field, "W (nearest weekday) must stand alone, not in a list")
+        raise _wrong(field, "W (nearest weekday) cannot be part of a list")
     marked = ["#" in i or "l" in i for i in items]
     if field is WEEKDAY and any(marked) and not all(marked):
         raise _wrong(field, "plain weekdays and those with # or L cannot share one list")
@@ -203,7 +203,7 @@ def _spread(field: Field, item: str, m: re.Match[str], hash_key: str) -> str:
         low, high = int(m[1]), int(m[2])
         if not field.low <= low <= high <= top(field):
             bounds = f"{field.low}-{top(field)}"
-            raise _wrong(field, f"{item!r}: the range of H must rise within {bounds}")
+            raise _wrong(field, f"{item!r}: the range of H must be ascending and within {bounds}")
     step = _step(field, m[3])
     width = high - low + 1
     seed = f"{field.name}:{hash_key}".encode()
@@ -235,7 +235,10 @@ def _special_weekday(item: str) -> str | None:
         if m[2] == "l":
             return f"l{day}"
         if m[2] not in {"1", "2", "3", "4", "5"}:
-            raise _wrong(WEEKDAY, f"{item!r}: after # stands 1 to 5, the how-manieth in the month")
+            raise _wrong(
+                WEEKDAY,
+                f"{item!r}: # must be followed by 1 to 5, as in MON#2 for the second Monday of the month",
+            )
         return f"{day}#{m[2]}"
     if m := _LAST.fullmatch(item):
         return f"l{_number(WEEKDAY, m[1] or m[2]) % 7}"
@@ -243,12 +246,18 @@ def _special_weekday(item: str) -> str | None:
 
 
 _SHAPES = (
-    (re.compile(r"r(\(.*\))?(/\d+)?"), "R is random, but all nodes must compute the same; use H"),
+    (
+        re.compile(r"r(\(.*\))?(/\d+)?"),
+        "R (random) is not supported, because all nodes must compute the same times; use H",
+    ),
     (re.compile(r".*~.*"), "random ranges are not allowed; use H, as in H(6-15)"),
-    (re.compile(r"-.*"), "negative numbers do not exist here"),
-    (re.compile(r"h.*"), "H is written H, H/n, H(a-b) or H(a-b)/n"),
-    (re.compile(r".*\?.*"), "? must stand alone, for the day of month or the weekday"),
-    (re.compile(r"lw?"), "L may stand only for the day of month or with a weekday, as in 5L"),
+    (re.compile(r"-.*"), "negative numbers are not allowed"),
+    (re.compile(r"h.*"), "H must be written as H, H/n, H(a-b) or H(a-b)/n"),
+    (re.compile(r".*\?.*"), "? must be the only value in the day of month or weekday field"),
+    (
+        re.compile(r"lw?"),
+        "L is allowed only in the day of month field or after a weekday, as in 5L",
+    ),
 )
 
 
@@ -260,7 +269,7 @@ def _complaint(field: Field, text: str) -> str:
     kind = f"{field.low}-{field.high}"
     if field.names:
         kind += f" or {field.names[0].upper()}-{field.names[-1].upper()}"
-    return f"{text!r} is not understood; write *, {kind}, a range a-b, a step */n, or a list"
+    return f"{text!r} is not valid; write *, {kind}, a range a-b, a step */n, or a list"
 
 
 def _wrong(field: Field, message: str) -> ScheduleError:

@@ -33,14 +33,14 @@ def explain(expr: str, hash_key: str = "") -> str:
         zone = "UTC" if moment.tzinfo else "local time"
         return f"Once, on {moment:%a} {moment.day} {moment:%b %Y} at {moment:%H:%M:%S} {zone}"
     if word == "@manual":
-        return "Only when started by hand or by another job"
+        return "Only when started manually or by another job"
     return _cron(cron_table(text))
 
 
 def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = False) -> str:
     """Return one sentence for the schedule of a job, which may run when its machine has started too."""
     told = [explain(expr, hash_key) for expr in schedule if not (on_boot and expr == "@manual")]
-    told += ["When its machine has started"] if on_boot else []
+    told += ["When its host boots"] if on_boot else []
     first, *more = told
     return "; ".join([first, *(text[:1].lower() + text[1:] for text in more)])
 

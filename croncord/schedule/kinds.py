@@ -29,9 +29,7 @@ _END = (datetime(END_YEAR, 1, 1, tzinfo=UTC) - _EPOCH) // _SECOND
 def to_seconds(instant: datetime) -> int:
     """Return whole seconds since 1970 UTC, rounded down; raise ScheduleError without an offset."""
     if instant.tzinfo is None:
-        raise ScheduleError(
-            "a time without UTC offset cannot be placed", field="after", hint="Add Z or +01:00."
-        )
+        raise ScheduleError("the time has no UTC offset", field="after", hint="Add Z or +01:00.")
     return (instant - _EPOCH) // _SECOND
 
 

@@ -11,11 +11,11 @@ from croncord.schedule.cron import LONGEST, CronTable, DayRule, cron_table
 from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, WEEKDAY, Field, top
 
 _RAPID_SECONDS = 10
-_EACH_IS_KEPT = "each run is recorded and its output kept"
-_SPREAD = "H stands for a number drawn for each job, so another job gets other times than these."
+_EACH_IS_KEPT = "each run is recorded and its logs are stored"
+_SPREAD = "H is a fixed number that differs per job, so other jobs with this schedule run at different times."
 _APPROXIMATE = (
-    "H stands for a number drawn for each job when it is created: its own times will differ from "
-    "these, and come as often."
+    "H is a number chosen when the job is created, so the job's actual times will differ from "
+    "these. It will run just as often."
 )
 _STARTS_AGAIN = MappingProxyType(
     {
@@ -87,7 +87,7 @@ def _day_notes(rule: DayRule, columns: dict[Field, str]) -> Iterator[str]:
         yield "Runs only on 29 February, that is in leap years."
     elif short:
         nth = f"{shortest}{'st' if shortest == 31 else 'th'}"
-        yield f"Months without a {nth} are left out; L is the last day of every month."
+        yield f"Months without a {nth} are skipped; L is the last day of every month."
     elif shortest == 29 and rule.months >> 2 & 1:
         yield "In February it runs in leap years only; L is the last day of every month."
 
@@ -101,14 +101,14 @@ def _step_notes(field: Field, column: str) -> Iterator[str]:
         yield f"{column} in the {field.name} field means only {field.low}."
     elif len(values) % step or field is DAY:
         yield (
-            f"{column} in the {field.name} field is not even: "
-            f"counting starts again {_STARTS_AGAIN[field]}."
+            f"{column} in the {field.name} field gives uneven intervals: "
+            f"counting restarts {_STARTS_AGAIN[field]}."
         )
 
 
 def _frequency_notes(table: CronTable, columns: dict[Field, str]) -> Iterator[str]:
     a_minute = len(table.seconds)
     if a_minute > 60 // _RAPID_SECONDS:
-        yield f"Runs {a_minute} times in a minute; {_EACH_IS_KEPT}."
+        yield f"Runs {a_minute} times per minute; {_EACH_IS_KEPT}."
     if columns[MINUTE] == "*" and a_minute == 1 and not columns[HOUR].startswith("*"):
         yield "Runs in every minute of these hours; write 0 in the minute field for once an hour."

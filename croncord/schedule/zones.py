@@ -59,7 +59,7 @@ def _unknown(name: object) -> ScheduleError:
     if not isinstance(name, str) or not name:
         return ScheduleError("a time zone is missing", field="timezone", hint=_HINT)
     if name.lower() in _ANY_MACHINE_DIFFERS:
-        message = f"{name!r} means something else on every machine; name the place"
+        message = f"{name!r} depends on the host; specify a time zone by name"
         return ScheduleError(message, field="timezone", hint=_HINT)
     if offset := _OFFSET.fullmatch(name.strip()):
         question = _fixed(offset[1], int(offset[2]))
@@ -99,8 +99,8 @@ def _fixed(sign: str, hours: int) -> str:
     """Name the zone that many hours ahead of or behind UTC: its own name has the other sign."""
     name = f"Etc/GMT{'-' if sign == '+' else '+'}{hours}"
     if name not in _known():
-        return "; name a place, such as Europe/Berlin"
-    return f"; UTC{sign}{hours} is called {name}, and a place with summer time by its name, such as Europe/Berlin"
+        return "; use a name such as Europe/Berlin"
+    return f"; UTC{sign}{hours} is called {name}; for daylight saving time, use a name such as Europe/Berlin"
 
 
 def _closest(name: str) -> list[str]:

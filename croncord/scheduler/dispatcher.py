@@ -94,7 +94,7 @@ class Dispatcher:
             wait_seconds = await self._decide(status)
         except CronCordError as error:
             # No quorum, or an unknown outcome: nothing is lost, the next round plans from the state.
-            log.warning("could not decide: %s", error, extra={"action": "decide_failed"})
+            log.warning("scheduling failed: %s", error, extra={"action": "decide_failed"})
             wait_seconds = RETRY_SECONDS
         with contextlib.suppress(TimeoutError):
             # Not wait_for: before Python 3.12 it loses a cancellation that comes with the news.
@@ -150,7 +150,7 @@ class Dispatcher:
             self._postpone({it.job_id: cause for it in command.jobs if needed_level(it) > level})
         else:
             kind = type(command).__name__
-            log.warning("could not decide %s: %s", kind, cause, extra={"action": "decide_failed"})
+            log.warning("could not commit %s: %s", kind, cause, extra={"action": "decide_failed"})
         if not 0 < len(known) < len(parts):
             return None
         return msgspec.structs.replace(command, **{field: known})
@@ -166,7 +166,7 @@ class Dispatcher:
         job = self._replica.state.jobs.get(job_id)
         more = f" and {len(causes) - 1} more" if len(causes) > 1 else ""
         log.warning(
-            "could not decide the runs of job %s%s: %s",
+            "could not schedule the runs of job %s%s: %s",
             job.name if job else job_id,
             more,
             cause,

@@ -43,7 +43,9 @@ class LevelKeeper:
                 try:
                     await self._act()
                 except CronCordError as error:
-                    log.info("the level was not told or raised: %s", error.message)
+                    log.info(
+                        "could not report or raise the cluster feature level: %s", error.message
+                    )
                     await self._clock.sleep(RETRY_SECONDS)
                     self._news.set()
         finally:
@@ -73,4 +75,4 @@ class LevelKeeper:
         are_all_known = state.nodes.keys() >= set(status.members)
         if status.role == "leader" and level > state.level and are_all_known:
             await self._replica.propose(RaiseLevel(at=now, by=by, term=status.term, level=level))
-            log.info("the cluster is at level %d now", self._replica.state.level)
+            log.info("the cluster feature level is now %d", self._replica.state.level)

@@ -23,7 +23,7 @@ class LockQueue:
         for name, _ in map(name_and_places, locks):
             first = self._awaited.get(name)
             if first is not None:
-                return f"run {first} waits for the lock {name} already"
+                return f"run {first} is already waiting for the lock {name}"
         return self._state.lock_blocker(run_id, locks, self._granted)
 
     def grant(self, run_id: str, locks: Sequence[str]) -> None:

@@ -151,7 +151,9 @@ class Waiting:
         """End what a node that answers did not claim in its window, as it may not start any more."""
         for run in self._state.runs_of_node(name):
             if run.state is RunState.PENDING and self._is_too_late(run):
-                self._conclude(run, RunState.MISSED, Reason.LATE, f"{name} did not claim it")
+                self._conclude(
+                    run, RunState.MISSED, Reason.LATE, f"node {name} did not accept the run in time"
+                )
             elif run.state is RunState.PENDING:
                 self._skip_beside(run)
                 if was_given_to_worker(run, self._state.nodes[name]):
@@ -162,7 +164,7 @@ class Waiting:
         job = self._state.job_version(run.job_id, run.job_version)
         other = running_beside(self._state, run)
         if other and job is not None and self._is_skipped(run, job):
-            self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, f"run {other} was in hand")
+            self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, f"run {other} was still active")
 
     def _wait_for_approval(self, run: Run) -> None:
         """End what nobody approved in time."""
@@ -222,7 +224,7 @@ class Waiting:
         if job.spec.overlap == "replace":
             self._replace(run, beside)
         elif beside.active and self._is_skipped(run, job):
-            detail = f"run {beside.active[0].id} was in hand"
+            detail = f"run {beside.active[0].id} was still active"
             self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, detail)
         return not beside.active and run.id not in self._concluded
 

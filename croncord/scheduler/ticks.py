@@ -144,7 +144,7 @@ class _Ticking:
         launched = caught_up(job.spec.misfire, self._lateness, opened, newer)
         decisions = [made for tick in batch for made in self._decide_tick(tick, launched)]
         if first != due:
-            told = f"older ones, from {due:%Y-%m-%d %H:%M:%S} UTC on, have no row"
+            told = f"earlier missed runs, from {due:%Y-%m-%d %H:%M:%S} UTC on, were not recorded"
             detail = "; ".join(filter(None, (decisions[0].detail, told)))
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
         return JobDecisions(
@@ -211,7 +211,7 @@ class _Ticking:
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)
         waits = waits_for_its_turn(self._job, is_late=is_late)
         verdict = self._overlap(target, waits=waits)
-        detail = f"run {self._in_hand[target]} was in hand" if target in self._in_hand else ""
+        detail = f"run {self._in_hand[target]} was still active" if target in self._in_hand else ""
         placed: Placed | Reason | None = None
         if verdict is True:
             detail = self._locks.blocker(run, self._job.spec.locks)
