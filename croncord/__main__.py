@@ -13,7 +13,7 @@ RUNS_NODES = find_spec("fcntl") is not None
 """Windows has no such module: there the commands speak with nodes elsewhere."""
 NODE_NOUNS = {
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
-    "demo": Noun("croncord.daemon.demo", "a whole cluster on this machine, to try"),
+    "demo": Noun("croncord.daemon.demo", "run a local demo cluster with sample jobs"),
 }
 NOUNS = CLIENT_NOUNS
 if RUNS_NODES:
@@ -25,8 +25,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command, that of `sys.argv` by default, and return its exit status."""
     given = sys.argv[1:] if arguments is None else arguments
     if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
-        hint = "Name one of yours: croncord --url https://HOST:8470 cluster status"
-        return report(ConfigError("nodes run on Linux", hint=hint))
+        hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 cluster status"
+        return report(ConfigError("nodes run on Linux only", hint=hint))
     return run_command(given, NOUNS)
 
 

@@ -25,34 +25,38 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "create",
         connected(create_address),
-        "make a secret address that starts a job and print it, this once",
+        "create a webhook or ping URL for a job; the URL is printed only once",
         example="croncord webhook create deploy gitlab\ncroncord webhook create mainframe-dump host --report",
     )
-    create.add_argument("job", metavar="JOB")
-    create.add_argument("name", metavar="NAME", help="what it is for")
+    create.add_argument("job", metavar="JOB", help="job name")
+    create.add_argument(
+        "name", metavar="NAME", help="name of the webhook, such as the system that calls it"
+    )
     create.add_argument(
         "--report",
         action="store_true",
-        help="it starts nothing: a job that runs elsewhere reports there",
+        help="create a ping URL instead: an external job calls it to report its runs (heartbeat monitoring)",
     )
     listing = add_verb(
         verbs,
         "list",
         connected(list_addresses),
-        "list the addresses of a job",
+        "list the webhooks and ping URLs of a job",
         example="croncord webhook list deploy",
     )
-    listing.add_argument("job", metavar="JOB")
+    listing.add_argument("job", metavar="JOB", help="job name")
     withdraw = add_verb(
         verbs,
         "revoke",
         connected(withdraw_address),
-        "make an address worthless",
+        "revoke a webhook or ping URL",
         example="croncord webhook revoke deploy gitlab",
         prints_data=False,
     )
-    withdraw.add_argument("job", metavar="JOB")
-    withdraw.add_argument("address_ref", metavar="NAME|ID")
+    withdraw.add_argument("job", metavar="JOB", help="job name")
+    withdraw.add_argument(
+        "address_ref", metavar="NAME|ID", help="name or ID of the webhook or ping URL"
+    )
     add_old_name(verbs, "withdraw", of="revoke")
 
 
@@ -66,8 +70,10 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
         say_json(made)
         return
     say(made["url"])
-    does = "reports a success of" if args.report else "starts"
-    note(f"A POST there {does} {words.cell(args.job)}. The address is not shown again.")
+    does = "reports a successful run of" if args.report else "starts"
+    note(
+        f"A POST request to this URL {does} {words.cell(args.job)}. The URL will not be shown again."
+    )
 
 
 async def list_addresses(client: Client, args: argparse.Namespace) -> None:
@@ -80,13 +86,13 @@ async def list_addresses(client: Client, args: argparse.Namespace) -> None:
     columns = [
         Column("ID", lambda it: it["id"]),
         Column("NAME", lambda it: words.cell(it["name"])),
-        Column("FOR", lambda it: {"start": "starts", "report": "reports"}[it["purpose"]]),
-        Column("MADE", lambda it: words.relative(it["created_at"], now)),
-        Column("BY", lambda it: words.cell(it["created_by"])),
-        Column("USED", lambda it: words.relative(it["used_at"], now).replace("-", "never")),
+        Column("TYPE", lambda it: {"start": "webhook", "report": "ping URL"}[it["purpose"]]),
+        Column("CREATED", lambda it: words.relative(it["created_at"], now)),
+        Column("CREATED BY", lambda it: words.cell(it["created_by"])),
+        Column("LAST USED", lambda it: words.relative(it["used_at"], now).replace("-", "never")),
         Column("PROBLEM", lambda it: words.cell(it["problem"])),
     ]
-    say_table(columns, found["items"], "The job has no addresses.")
+    say_table(columns, found["items"], "The job has no webhooks or ping URLs.")
 
 
 async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
@@ -96,7 +102,8 @@ async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
     found = next((it for it in items if args.address_ref in (it["name"], it["id"])), None)
     if found is None:
         raise NotFound(
-            f"the job has no address {args.address_ref!r}", hint="See `croncord webhook list JOB`."
+            f"the job has no webhook or ping URL {args.address_ref!r}",
+            hint="See `croncord webhook list JOB`.",
         )
     await client.delete(path_of("jobs", args.job, "addresses", found["id"]))
-    say(f"Withdrew {words.cell(found['name'])}.")
+    say(f"Revoked {words.cell(found['name'])}.")

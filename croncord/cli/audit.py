@@ -23,7 +23,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         nouns,
         "audit",
         connected(show_audit),
-        "who changed what, when and from where, the newest first",
+        "show or export the audit log: who changed what, when and from where, newest first",
         example=(
             "croncord audit --since 2026-11-01 --by ada\n"
             "croncord audit --subject job:backup\n"
@@ -31,18 +31,28 @@ def add_parser(nouns: Nouns[Any]) -> None:
         ),
     )
     add_since_and_until(audit, of_runs=False)
-    audit.add_argument("--by", metavar="WHO", help="user:ada, token:ci, or only the name")
-    audit.add_argument("--subject", metavar="WHAT", help="job:backup, user:ada, or only the name")
-    audit.add_argument("--action", metavar="ACTION", help="job.edit, or only job")
+    audit.add_argument(
+        "--by",
+        metavar="ACTOR",
+        help="only changes by this user or token: user:ada, token:ci, or just the name",
+    )
+    audit.add_argument(
+        "--subject",
+        metavar="SUBJECT",
+        help="only changes to this object: job:backup, user:ada, or just the name",
+    )
+    audit.add_argument(
+        "--action", metavar="ACTION", help="only this action (job.edit) or group of actions (job)"
+    )
     audit.add_argument(
         "--limit",
         type=at_least_one,
         default=_SHOWN,
         metavar="N",
-        help=f"how many; default {_SHOWN}",
+        help=f"maximum number of entries; default: {_SHOWN}",
     )
     audit.add_argument(
-        "--export", choices=("ndjson", "csv"), help="print everything that matches in this format"
+        "--export", choices=("ndjson", "csv"), help="print all matching entries in this format"
     )
 
 
@@ -76,17 +86,17 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
         return
     columns = [
         Column("TIME", lambda e: e["at"].partition(".")[0] + "Z"),
-        Column("WHO", lambda e: words.cell(e["by"]) or "-"),
-        Column("FROM", lambda e: words.cell(e["from"]) or "-"),
+        Column("ACTOR", lambda e: words.cell(e["by"]) or "-"),
+        Column("SOURCE", lambda e: words.cell(e["from"]) or "-"),
         Column("ACTION", lambda e: words.cell(e["action"])),
         Column("SUBJECT", lambda e: words.cell(e["subject"])),
-        Column("WHAT", _what),
+        Column("DETAILS", _what),
     ]
-    say_table(columns, items, "Nothing that matches was changed.")
+    say_table(columns, items, "No audit log entries match.")
     if cursor:
-        note(f"There is more; see --limit and --export. Shown: {len(items)}.")
+        note(f"Showing the newest {len(items)}. Use --limit or --export to see more entries.")
 
 
 def _what(entry: dict[str, Any]) -> str:
-    refused = "" if entry["outcome"] == "done" else f"refused: {entry['outcome']}"
+    refused = "" if entry["outcome"] == "done" else f"rejected: {entry['outcome']}"
     return words.cell("; ".join(filter(None, (refused, entry["detail"])))) or "-"

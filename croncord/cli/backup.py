@@ -28,24 +28,26 @@ def add_backup(verbs: Verbs[Any]) -> None:
         verbs,
         "backup",
         connected(take_backup),
-        "write what the cluster agreed on into a file",
+        "back up the cluster's replicated state (jobs, users, secrets, settings) to a file",
         example="croncord cluster backup croncord.backup\n"
         "croncord cluster backup --ledger --output --force /var/backups/croncord.backup",
     )
-    verb.add_argument("file", type=Path, metavar="FILE", help="where to; readable by you only")
     verb.add_argument(
-        "--ledger", action="store_true", help="with the rows of all runs and the audit trail"
+        "file", type=Path, metavar="FILE", help="backup file to write; only you can read it"
     )
     verb.add_argument(
-        "--output", action="store_true", help="with what the runs printed; includes --ledger"
+        "--ledger", action="store_true", help="include the run history and the audit log"
     )
-    verb.add_argument("--force", action="store_true", help="replace FILE when it exists")
+    verb.add_argument(
+        "--output", action="store_true", help="include the logs of runs; implies --ledger"
+    )
+    verb.add_argument("--force", action="store_true", help="overwrite FILE if it exists")
 
 
 async def take_backup(client: Client, args: argparse.Namespace) -> None:
     """Write the file as it comes, check it, and only then give it its name."""
     path: Path = args.file
-    reader = BackupReader("what the node sent")
+    reader = BackupReader("the backup received from the node")
     size = 0
     body = {"ledger": args.ledger or args.output, "output": args.output}
     with _aside(path, replace=args.force) as file, Progress("backup") as progress:
@@ -69,7 +71,7 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json({"file": str(path), "bytes": size, **described(header, reader)})
         return
-    say(f"{path}: {words.size(size)}, checked.")
+    say(f"{path}: {words.size(size)}, verified.")
     say_backup(header, reader)
 
 
@@ -112,7 +114,7 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
 
 def say_backup(header: Header, reader: BackupReader) -> None:
     """Print what is in a backup."""
-    rows = words.plural(reader.items.get("rows", 0), "row")
+    rows = words.plural(reader.items.get("rows", 0), "run record")
     access = ", ".join(
         [
             words.plural(header.users, "user"),
@@ -123,18 +125,18 @@ def say_backup(header: Header, reader: BackupReader) -> None:
     changes = words.plural(reader.items.get("audit", 0), "change")
     say_facts(
         [
-            ("taken", f"{iso_utc(header.at)} on {header.node}, at entry {header.index}"),
-            ("cluster", f"{header.cluster_id} of {', '.join(header.nodes) or 'no nodes'}"),
-            ("jobs", f"{header.jobs}, {words.plural(header.open_runs, 'run')} open"),
+            ("created", f"{iso_utc(header.at)} on {header.node}, at Raft index {header.index}"),
+            ("cluster", f"{header.cluster_id}, nodes: {', '.join(header.nodes) or 'none'}"),
+            ("jobs", f"{header.jobs}, {words.plural(header.open_runs, 'active run')}"),
             ("access", access),
-            ("history", f"{rows}, {changes} in the audit trail" if header.ledger else "no"),
-            ("output", "yes" if header.output else "no"),
+            ("history", f"{rows}, {changes} in the audit log" if header.ledger else "no"),
+            ("logs", "yes" if header.output else "no"),
         ]
     )
     if header.secrets:
         note(
-            "The secrets are sealed with the cluster secret, which is not in the file: keep the file "
-            "of --secret-file, or DATA_DIR/cluster.secret of any node, in another place."
+            "Secrets are encrypted with the cluster secret, which is not in the backup. Store a copy of "
+            "the --secret-file file, or of DATA_DIR/cluster.secret from any node, separately."
         )
 
 
@@ -142,13 +144,15 @@ def say_backup(header: Header, reader: BackupReader) -> None:
 def _aside(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
     """Write a file beside its place and put it there when all went well, durably."""
     if path.exists() and not replace:
-        raise Conflict(f"{path} exists", hint="Give another name, or --force to replace it.")
+        raise Conflict(
+            f"{path} already exists", hint="Choose another name, or use --force to overwrite it."
+        )
     aside = path.with_name(f".{path.name}.part")
     try:
         aside.unlink(missing_ok=True)
         descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}", hint="Choose another place.") from None
+        raise ConfigError(f"{path}: {error.strerror}", hint="Choose another location.") from None
     try:
         with os.fdopen(descriptor, "wb") as file:
             yield file

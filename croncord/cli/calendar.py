@@ -19,27 +19,31 @@ _PARTS = ("dates", "weekdays", "times")
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `calendar` and its verbs."""
-    verbs = add_noun(nouns, "calendar", "holidays, working hours and other times jobs keep to")
+    verbs = add_noun(
+        nouns,
+        "calendar",
+        "manage calendars that allow or block scheduled runs, such as holidays or working hours",
+    )
     add_verb(
         verbs,
         "list",
         connected(list_calendars),
-        "list the calendars",
+        "list calendars",
         example="croncord calendar list",
     )
     show = add_verb(
         verbs,
         "show",
         connected(show_calendar),
-        "show one calendar",
+        "show the details of a calendar",
         example="croncord calendar show holidays",
     )
-    show.add_argument("calendar", metavar="NAME")
+    show.add_argument("calendar", metavar="NAME", help="calendar name")
     put = add_verb(
         verbs,
         "set",
         connected(set_calendar),
-        "create a calendar, or replace it",
+        "create or replace a calendar",
         example=(
             "croncord calendar set holidays --date 12-25 --date 2026-12-28/2026-12-31\n"
             "croncord calendar set office --allowed --weekday mon --weekday tue "
@@ -47,52 +51,75 @@ def add_parser(nouns: Nouns[Any]) -> None:
         ),
     )
     _add_kind(put)
-    put.add_argument("--description", default="")
-    put.add_argument("--date", action="append", default=[], dest="dates", metavar="DATE[/DATE]")
-    put.add_argument("--weekday", action="append", default=[], dest="weekdays", metavar="DAY")
-    put.add_argument("--time", action="append", default=[], dest="times", metavar="FROM-TO")
+    put.add_argument(
+        "--description", default="", metavar="TEXT", help="description of the calendar"
+    )
+    put.add_argument(
+        "--date",
+        action="append",
+        default=[],
+        dest="dates",
+        metavar="DATE[/DATE]",
+        help="date or date range; MM-DD repeats every year; repeatable",
+    )
+    put.add_argument(
+        "--weekday",
+        action="append",
+        default=[],
+        dest="weekdays",
+        metavar="DAY",
+        help="day of the week, such as mon; repeatable",
+    )
+    put.add_argument(
+        "--time",
+        action="append",
+        default=[],
+        dest="times",
+        metavar="FROM-TO",
+        help="time of day, such as 09:00-17:00; repeatable",
+    )
     load = add_verb(
         verbs,
         "import",
         connected(import_file),
-        "create or replace a calendar by the events of an iCalendar file",
+        "create or replace a calendar from the events in an iCalendar file",
         example="croncord calendar import holidays feiertage.ics --tz Europe/Berlin",
     )
     _add_kind(load)
-    load.add_argument("file", type=existing_path, metavar="FILE")
+    load.add_argument("file", type=existing_path, metavar="FILE", help="iCalendar (.ics) file")
     follow = add_verb(
         verbs,
         "follow",
         connected(follow_address),
-        "create or replace a calendar by an https address, which is read again each hour",
+        "create or replace a calendar that is synced every hour from an HTTPS iCalendar URL",
         example="croncord calendar follow holidays --tz Europe/Berlin",
     )
     _add_kind(follow)
     follow.add_argument(
-        "--file", metavar="FILE|-", help="read the address there, not from the terminal"
+        "--file", metavar="FILE|-", help="read the URL from this file instead of prompting for it"
     )
     delete = add_verb(
         verbs,
         "delete",
         connected(delete_calendar),
-        "delete a calendar that no job names",
+        "delete a calendar that no job uses",
         example="croncord calendar delete holidays",
         prints_data=False,
     )
-    delete.add_argument("calendar", metavar="NAME")
+    delete.add_argument("calendar", metavar="NAME", help="calendar name")
 
 
 def _add_kind(verb: argparse.ArgumentParser) -> None:
-    verb.add_argument("calendar", metavar="NAME")
+    verb.add_argument("calendar", metavar="NAME", help="calendar name")
     verb.add_argument(
         "--allowed",
         action="store_const",
         const="allowed",
         default="blackout",
         dest="kind",
-        help="jobs run in these times only; without it they do not run in them",
+        help="allow runs only during these times; default: block runs during these times",
     )
-    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="default: UTC")
+    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="time zone; default: UTC")
 
 
 async def list_calendars(client: Client, args: argparse.Namespace) -> None:
@@ -103,8 +130,8 @@ async def list_calendars(client: Client, args: argparse.Namespace) -> None:
         return
     columns = [
         Column("NAME", lambda c: words.cell(c["name"])),
-        Column("KIND", lambda c: c["kind"]),
-        Column("ZONE", lambda c: words.cell(c["timezone"])),
+        Column("TYPE", lambda c: c["kind"]),
+        Column("TIME ZONE", lambda c: words.cell(c["timezone"])),
         Column("TIMES", _summary),
         Column("JOBS", lambda c: words.cell(c["jobs"])),
     ]
@@ -116,7 +143,7 @@ def _summary(calendar: dict[str, Any]) -> str:
     if calendar["periods"]:
         parts.append(words.plural(len(calendar["periods"]), "period"))
     if source := calendar.get("source"):
-        parts.append("cannot be read" if source["error"] else f"from {source['address']}")
+        parts.append("sync failed" if source["error"] else f"from {source['address']}")
     return "; ".join(parts)
 
 
@@ -129,13 +156,13 @@ def _say(calendar: dict[str, Any], *, as_json: bool) -> None:
     if as_json:
         say_json(calendar)
         return
-    rule = "do not run in" if calendar["kind"] == "blackout" else "run only in"
+    rule = "do not run during" if calendar["kind"] == "blackout" else "run only during"
     say(f"{words.cell(calendar['name'])}: jobs {rule} these times.")
     facts = [(name, words.cell(calendar[name])) for name in ("description", "timezone", *_PARTS)]
     facts += [("period", f"{p['start']} to {p['end']}") for p in calendar["periods"]]
     if source := calendar.get("source"):
-        facts.append(("read from", f"{source['address']} at {source['read_at']}"))
-        facts.append(("trouble", words.cell(source["error"])))
+        facts.append(("synced from", f"{source['address']} at {source['read_at']}"))
+        facts.append(("sync error", words.cell(source["error"])))
     say_facts([*facts, ("jobs", words.cell(calendar["jobs"]))])
 
 
@@ -162,7 +189,7 @@ async def import_file(client: Client, args: argparse.Namespace) -> None:
 
 async def follow_address(client: Client, args: argparse.Namespace) -> None:
     """Create or replace a calendar from an address."""
-    url = read_value(args.file, "Address: ").strip()
+    url = read_value(args.file, "URL: ").strip()
     if not url:
         raise Invalid([FieldError("address", "is empty")])
     body = {"url": url, "kind": args.kind, "timezone": args.tz}

@@ -32,5 +32,6 @@ async def _run(call: Call, args: argparse.Namespace) -> int:
             if client.stale is not None:
                 node, seconds = client.stale
                 note(
-                    f"note: no majority confirmed it in time; this is {node}'s own copy, {seconds} s old"
+                    f"note: no quorum confirmed this data in time; "
+                    f"showing the local copy on {node}, which is {seconds} s old"
                 )

@@ -155,9 +155,9 @@ class Client:
         try:
             yield response.content.iter_any()
         except (aiohttp.ClientError, TimeoutError) as e:
-            os_error_text = str(e) or "nothing came any more"
+            os_error_text = str(e) or "no more data was received"
             raise Unreachable(
-                f"the connection to {response.url.origin()} broke: {os_error_text}"
+                f"the connection to {response.url.origin()} was lost: {os_error_text}"
             ) from e
         finally:
             response.close()
@@ -202,7 +202,7 @@ class Client:
                 except AnswerLost as e:
                     if not request.repeatable:
                         raise _unknown(url) from e
-                    failures.append(Unreachable(f"{url}: the connection broke"))
+                    failures.append(Unreachable(f"{url}: the connection was lost"))
                     patience = max(outlast_seconds, self._patience_seconds)
                     continue
                 except (aiohttp.ClientError, TimeoutError, OSError) as e:
@@ -267,7 +267,7 @@ def _unreachable(url: URL, error: Exception) -> Unreachable:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return _untrusted(url, error.certificate_error)
     is_tls = isinstance(error, aiohttp.ClientSSLError)
-    hint = "Does the node speak HTTPS? If not, write http:// in the address." if is_tls else ""
+    hint = "If the node does not use HTTPS, use http:// in the URL." if is_tls else ""
     return Unreachable(f"{url}: {os_error_text(error)}", hint=hint)
 
 
@@ -276,18 +276,18 @@ def _untrusted(url: URL, error: Exception) -> Unreachable:
     os_error_text = getattr(error, "verify_message", "") or str(error)
     if code in UNTRUSTED_CODES:
         return Unreachable(
-            f"{url}: its certificate is not signed by an authority that is trusted here",
-            hint="Give the cluster's CA with --ca FILE or CRONCORD_CA_FILE: the ca.pem of "
-            "`croncord cluster init-tls`, which each node also has in its data directory.",
+            f"{url}: the node's certificate is not signed by a trusted certificate authority (CA)",
+            hint="Pass the cluster's CA certificate with --ca FILE or CRONCORD_CA_FILE. It is the ca.pem from "
+            "`croncord cluster init-tls`. Each node also has a copy in its data directory.",
         )
-    hint = "Use an address that the certificate names, or renew it: croncord cluster init-tls."
-    return Unreachable(f"{url}: its certificate is not good: {os_error_text}", hint=hint)
+    hint = "Use a host name or IP address listed in the certificate, or renew it with `croncord cluster init-tls`."
+    return Unreachable(f"{url}: the node's certificate is not valid: {os_error_text}", hint=hint)
 
 
 def _unknown(url: URL) -> OutcomeUnknown:
     return OutcomeUnknown(
-        f"{url} broke the connection before it answered; the change may or may not have been made",
-        hint="Look before you repeat it.",
+        f"{url} closed the connection before responding; the change may or may not have been applied",
+        hint="Check whether the change was applied before you retry.",
     )
 
 
@@ -297,8 +297,9 @@ def _summary(failures: list[CronCordError]) -> CronCordError:
         return answered[-1]
     hints = [f.hint for f in failures if f.hint]
     return Unreachable(
-        "no node answers: " + "; ".join(f.message for f in failures),
+        "cannot reach any node: " + "; ".join(f.message for f in failures),
         hint=hints[0]
         if hints
-        else "Is `croncord serve` running? Ask as the user that runs it, or name a node with --url.",
+        else "Is `croncord serve` running? "
+        "Run this command as the same user as the node, or specify a node with --url.",
     )

@@ -36,16 +36,18 @@ def add_label_limit(verbs: Verbs[Any]) -> None:
         verbs,
         "label-limit",
         connected(label_limit),
-        "list, set or remove how many runs all machines with a label may have at once",
+        "list, set or remove a concurrency limit shared by all nodes with a label",
         example=(
             "croncord cluster label-limit\n"
             "croncord cluster label-limit gpu=a100 4\n"
             "croncord cluster label-limit gpu=a100 --remove"
         ),
     )
-    verb.add_argument("label", nargs="?", metavar="KEY=VALUE")
-    verb.add_argument("limit", nargs="?", type=whole_number, metavar="N")
-    verb.add_argument("--remove", action="store_true", help="the label has no limit any more")
+    verb.add_argument("label", nargs="?", metavar="KEY=VALUE", help="node label")
+    verb.add_argument(
+        "limit", nargs="?", type=whole_number, metavar="N", help="maximum number of concurrent runs"
+    )
+    verb.add_argument("--remove", action="store_true", help="remove the label's limit")
 
 
 async def label_limit(client: Client, args: argparse.Namespace) -> None:
@@ -60,16 +62,16 @@ async def label_limit(client: Client, args: argparse.Namespace) -> None:
         elif args.limit is not None and not args.remove:
             limits[args.label] = args.limit
         else:
-            raise Invalid([FieldError("limit", "give a number, or --remove, and not both")])
+            raise Invalid([FieldError("limit", "specify either a number or --remove")])
         answer = await client.put(path, {"limits": limits})
     elif args.remove:
-        raise Invalid([FieldError("label", "is needed with --remove")])
+        raise Invalid([FieldError("label", "is required with --remove")])
     if args.json:
         say_json(answer)
         return
     columns = [
         Column("LABEL", lambda item: words.cell(item["label"])),
-        Column("RUNS AT ONCE", lambda item: str(item["limit"]), align="right"),
+        Column("MAX CONCURRENT RUNS", lambda item: str(item["limit"]), align="right"),
     ]
     rows = [{"label": label, "limit": n} for label, n in sorted(answer["limits"].items())]
     say_table(columns, rows, "No label has a limit.")
@@ -81,22 +83,33 @@ def add_join_token(verbs: Verbs[Any]) -> None:
         verbs,
         "join-token",
         connected(make_join_token),
-        "print, this once, what to run on a machine that is to join",
+        "create a join token and print the command to run on a new node; it is shown only once",
         example="croncord cluster join-token\n"
         "croncord cluster join-token --expires 1d --uses 5 --role observer\n"
         "croncord cluster join-token --settings | ssh n2 'cat >> /etc/croncord/croncord.toml'",
     )
     verb.add_argument(
-        "--expires", type=duration, metavar="DURATION", help="for how long; default 1h"
+        "--expires",
+        type=duration,
+        metavar="DURATION",
+        help="how long the token is valid; default: 1h",
     )
-    verb.add_argument("--uses", type=at_least_one, metavar="N", help="how many machines; default 1")
+    verb.add_argument(
+        "--uses",
+        type=at_least_one,
+        metavar="N",
+        help="how many nodes can join with the token; default: 1",
+    )
     verb.add_argument(
         "--role",
         choices=get_args(NodeRole),
-        help="auto votes while there are fewer than five voters; default: as the machine asks",
+        help="role of the new node; auto makes it a voter if there are fewer than five; "
+        "default: the role that the node requests",
     )
     verb.add_argument(
-        "--settings", action="store_true", help="print it as settings, for a machine with a package"
+        "--settings",
+        action="store_true",
+        help="print configuration file settings instead of a command, for a node installed from a package",
     )
 
 
@@ -110,38 +123,48 @@ async def make_join_token(client: Client, args: argparse.Namespace) -> None:
         return
     if args.settings and not made["settings"]:
         raise Conflict(
-            "no other machine can join: this cluster's nodes listen on loopback only",
-            hint="Start them with --http and --raft and addresses that others can reach.",
+            "no other host can join: this cluster's nodes listen on loopback only",
+            hint="Restart the nodes with --http and --raft set to addresses that other hosts can reach.",
         )
     say(made["settings" if args.settings else "command"])
-    machines = words.plural(made["uses"], "machine")
-    note(f"Good for {machines} until {made['expires_at']}. The token is not shown again.")
+    machines = words.plural(made["uses"], "node")
+    note(f"Valid for {machines} until {made['expires_at']}. The token will not be shown again.")
 
 
 _CHANGES = {
-    "pause": ("launch nothing until it is resumed", "Paused: nothing is launched until resumed."),
-    "resume": ("launch again after a pause", "Resumed: what is due is launched again."),
+    "pause": (
+        "pause the cluster: no runs start until you resume it",
+        "Cluster paused. No runs start until you resume it.",
+    ),
+    "resume": ("resume a paused cluster", "Cluster resumed. Runs start again when they are due."),
     "hold-level": (
-        "during an upgrade, keep the way back to the older release open",
-        "Held: what only the new release has is refused, and every node can go back.",
+        "hold the cluster feature level during an upgrade, so that you can still roll back",
+        "Feature level held. The new release's features stay disabled, and every node can be rolled back.",
     ),
     "release-level": (
-        "end that: once all nodes run the new release, there is no way back",
-        "Released: the level rises as soon as all nodes run the new release.",
+        "release the feature level hold; once all nodes are upgraded, you cannot roll back",
+        "Hold released. The feature level rises as soon as all nodes run the new release.",
     ),
-    "transfer-leader": ("let another node lead", "The leader hands over to another node."),
+    "transfer-leader": (
+        "transfer leadership to another node (manual failover)",
+        "Transferring leadership to another node.",
+    ),
 }
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     """Add `cluster` and its verbs; returns where further ones go."""
-    verbs = add_noun(nouns, "cluster", "the state of the whole, pausing it, changing the leader")
+    verbs = add_noun(
+        nouns,
+        "cluster",
+        "manage the cluster: health, high availability, join tokens, backups, upgrades and TLS",
+    )
     add_verb(
         verbs,
         "status",
         connected(show_status),
-        "show the cluster's health; exit status 1 when runs are overdue or logs are missing, "
-        "3 without a leader",
+        "show cluster health and quorum; exits with 1 if runs are overdue or logs are missing, "
+        "or with 3 if there is no leader",
         example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
     for name, (about, _) in _CHANGES.items():
@@ -167,10 +190,10 @@ async def show_status(client: Client, args: argparse.Namespace) -> int:
             [
                 ("leader", words.cell(cluster.get("leader"))),
                 ("term", words.cell(cluster.get("term"))),
-                ("agreed", words.cell(cluster.get("commit_index"))),
+                ("commit index", words.cell(cluster.get("commit_index"))),
                 ("quorum", words.cell(cluster.get("quorum"))),
                 ("version", words.printable(counted(cluster["nodes"], "version"))),
-                ("level", level_words(cluster.get("level"))),
+                ("feature level", level_words(cluster.get("level"))),
             ]
         )
         say_catch_up(cluster.get("catch_up", []))
@@ -189,7 +212,7 @@ def _say_some_nodes(cluster: Mapping[str, Any]) -> None:
         nodes = [node for node in nodes if node["name"] in voters or node["state"] != "up"]
     say_nodes(nodes[:_NODES_MAX])
     if more := len(cluster["nodes"]) - len(nodes[:_NODES_MAX]):
-        note(f"{words.plural(more, 'machine')} more: croncord node list")
+        note(f"{words.plural(more, 'more node')} not shown. See `croncord node list`.")
 
 
 def say_catch_up(jobs: list[dict[str, Any]]) -> None:
@@ -200,9 +223,9 @@ def say_catch_up(jobs: list[dict[str, Any]]) -> None:
     columns = [
         Column("CATCHING UP", lambda j: words.cell(j["job"])),
         Column("MISSED SINCE", lambda j: words.relative(j["oldest"], now)),
-        Column("TICKS", lambda j: str(j["undecided"]), align="right"),
-        Column("TO LAUNCH", lambda j: str(j["launches"]), align="right"),
-        Column("WAITING", lambda j: str(j["waiting"]), align="right"),
+        Column("MISSED RUNS", lambda j: str(j["undecided"]), align="right"),
+        Column("TO START", lambda j: str(j["launches"]), align="right"),
+        Column("QUEUED", lambda j: str(j["waiting"]), align="right"),
     ]
     say()
     say_table(columns, jobs, "")
@@ -220,23 +243,25 @@ def level_words(level: Mapping[str, Any] | None) -> str:
     ]
     reasons = [f"{named(below)} must be upgraded"] if below else []
     if level["held_by"]:
-        reasons.append(f"{words.cell(level['held_by'])} holds it (croncord cluster release-level)")
-    return f"{level['agreed']} of {level['newest']}: {'; '.join(reasons) or 'rises in a moment'}"
+        reasons.append(
+            f"held by {words.cell(level['held_by'])} (to release: croncord cluster release-level)"
+        )
+    return f"{level['agreed']} of {level['newest']}: {'; '.join(reasons) or 'will rise shortly'}"
 
 
 def quorum_words(cluster: Mapping[str, Any]) -> str:
     """Say in words who votes, what a majority is, and how many may fail."""
     voters, majority = cluster["voters"], cluster["majority"]
     if voters == 1:
-        return "One node votes, and decides alone; when it fails, nothing is launched."
-    votes = f"{voters} nodes vote; {majority} of them are a majority"
+        return "The cluster has 1 voter. If it fails, no runs start."
+    votes = f"The cluster has {voters} voters and needs {majority} for a quorum"
     spare = cluster["survives"]
     if not spare:
-        return f"{votes}, so both must run. A third voter would let one fail."
-    may = "one may fail" if spare == 1 else f"{spare} may fail"
-    even = "" if voters % 2 else f"; {voters - 1} voters would survive as many"
+        return f"{votes}, so both must be up. Add a third voter to tolerate 1 failure."
+    may = f"it tolerates {words.plural(spare, 'failure')}"
+    even = "" if voters % 2 else f", the same as with {voters - 1} voters"
     observers = sum(node["role"] == "observer" for node in cluster["nodes"])
-    others = f" {words.plural(observers, 'observer')} more without a vote." if observers else ""
+    others = f" It also has {words.plural(observers, 'non-voting observer')}." if observers else ""
     return f"{votes}, so {may}{even}.{others}"
 
 
@@ -248,6 +273,9 @@ async def change_cluster(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(answer)
     elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
-        say("Held for the next upgrade. The last one is complete: its way back is a backup.")
+        say(
+            "Feature level held for the next upgrade. The last upgrade is already complete: "
+            "to roll it back, restore a backup."
+        )
     else:
         say(_CHANGES[args.verb][1])

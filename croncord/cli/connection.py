@@ -50,7 +50,9 @@ def find_connection(
     given = url or environment.get("CRONCORD_URL") or _left(data_dir / "address") or DEFAULT_URL
     urls = tuple(_address(part.strip()) for part in given.split(",") if part.strip())
     if not urls:
-        raise ConfigError(f"{given!r} names no address", hint=f"For instance {DEFAULT_URL}.")
+        raise ConfigError(
+            f"{given!r} contains no URL", hint=f"Specify a node URL, such as {DEFAULT_URL}."
+        )
     chosen = token or environment.get("CRONCORD_TOKEN") or ""
     if not chosen and (file := environment.get("CRONCORD_TOKEN_FILE")):
         chosen = _read_token(Path(file))
@@ -86,11 +88,12 @@ def _trust(path: Path, *, alone: bool) -> ssl.SSLContext:
             context.load_verify_locations(path)
     except ssl.SSLError:
         raise ConfigError(
-            f"ca: {path} holds no certificate", hint="It begins with BEGIN CERTIFICATE."
+            f"ca: {path} contains no certificate",
+            hint="Use a PEM file with a BEGIN CERTIFICATE line.",
         ) from None
     except OSError as e:
         raise ConfigError(
-            f"ca: cannot read {path}: {os_error_text(e)}", hint="See --ca and CRONCORD_CA_FILE."
+            f"ca: cannot read {path}: {os_error_text(e)}", hint="Check --ca and CRONCORD_CA_FILE."
         ) from e
     # From Python 3.13 on this would refuse authorities that `openssl req -x509` made. Nodes take them.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -110,8 +113,8 @@ def _address(text: str) -> URL:
         usable = False
     if not usable:
         raise ConfigError(
-            f"{text!r} is not the address of a node",
-            hint=f"Write it with its scheme, for instance {DEFAULT_URL}.",
+            f"{text!r} is not a valid node URL",
+            hint=f"Include the scheme, for example {DEFAULT_URL}.",
         )
     return url.origin().with_path(path_before_ours(url.path))
 
@@ -131,7 +134,7 @@ def _left(path: Path) -> str:
 def _check_token(token: str) -> str:
     if not token.isascii() or not token.isprintable() or " " in token:
         raise ConfigError(
-            "the token holds characters that no token has",
-            hint="Copy it again; it is one word of letters, digits and signs.",
+            "the token contains invalid characters",
+            hint="Copy the token again. It contains only ASCII letters, digits and punctuation, and no spaces.",
         )
     return token

@@ -35,12 +35,12 @@ from croncord.text_files import STANDARD_INPUT
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `crontab` and its verb."""
-    verbs = add_noun(nouns, "crontab", "turn crontabs into jobs")
+    verbs = add_noun(nouns, "crontab", "migrate jobs from crontabs")
     verb = add_verb(
         verbs,
         "import",
         _import,
-        "say what crontabs mean, and make the jobs that do the same; again, to follow their changes",
+        "create a job for each crontab line; import again later to apply changes to the crontabs",
         example=(
             "croncord crontab import --all --dry-run\n"
             "croncord crontab import /etc/cron.d --tz Europe/Berlin --paused\n"
@@ -51,41 +51,57 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "files",
         nargs="*",
         metavar="FILE|DIR",
-        help="crontabs; - is standard input; of a directory the files that cron would read",
+        help="crontab file, or - for standard input; for a directory, the files that cron would read",
     )
     verb.add_argument(
         "--all",
         action="store_true",
-        help="the whole cron of this machine: the system's crontabs and those of all users",
+        help="import all crontabs on this host: the system crontabs and those of all users",
     )
     verb.add_argument(
         "--system",
         action="store_true",
-        help=f"they have a user column; without a file: {' and '.join(SYSTEM_FILES)}",
+        help="read the files as system crontabs, which have a user column; "
+        f"default files: {' and '.join(SYSTEM_FILES)}",
     )
-    verb.add_argument("--user", default="", metavar="NAME", help="whose crontab it is")
+    verb.add_argument(
+        "--user",
+        default="",
+        metavar="NAME",
+        help="user who owns the crontab; its jobs run as this user",
+    )
     where = verb.add_mutually_exclusive_group()
     where.add_argument(
         "--node",
         default="",
         metavar="NAME",
-        help="which node they are from and their jobs run on; default: this machine",
+        help="node that the crontabs come from and that their jobs run on; default: this host",
     )
-    where.add_argument("--any-node", action="store_true", help="let the jobs run on every node")
+    where.add_argument("--any-node", action="store_true", help="let the jobs run on any node")
     verb.add_argument(
-        "--cron", choices=CRONS, help="for which cron they were written; default: found out"
+        "--cron",
+        choices=CRONS,
+        help="cron implementation that the crontabs were written for; default: auto-detect",
     )
-    verb.add_argument("--tz", metavar="ZONE", help="of the times; default: this machine's zone")
     verb.add_argument(
-        "--prefix", default="", metavar="TEXT", help="put before the name of each new job"
+        "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
+    )
+    verb.add_argument(
+        "--prefix", default="", metavar="TEXT", help="prefix for the names of new jobs"
     )
     verb.add_argument(
         "--paused",
         action="store_true",
-        help="keep the jobs paused; import again without this when cron has stopped",
+        help="import the jobs paused; after you stop cron, import again without this option",
     )
-    verb.add_argument("--dry-run", action="store_true", help="only say what it means and changes")
-    verb.add_argument("--yes", action="store_true", help="remove jobs whose lines are gone unasked")
+    verb.add_argument(
+        "--dry-run", action="store_true", help="preview the import without changing anything"
+    )
+    verb.add_argument(
+        "--yes",
+        action="store_true",
+        help="delete jobs whose crontab lines were removed, without asking",
+    )
 
 
 def _import(args: argparse.Namespace) -> int:
@@ -93,7 +109,8 @@ def _import(args: argparse.Namespace) -> int:
     files = files or list(SYSTEM_FILES if args.system else ())
     if not files:
         raise ConfigError(
-            "no crontab is named", hint="Give a FILE, or --all for all of this machine."
+            "no crontab specified",
+            hint="Specify a FILE, or use --all for all crontabs on this host.",
         )
     for file in files:
         if file != STANDARD_INPUT and not Path(file).exists():
@@ -103,9 +120,9 @@ def _import(args: argparse.Namespace) -> int:
     cron = CRONS[args.cron] if args.cron else None
     found = find_crontabs(files, system=args.system, user=args.user, cron=cron)
     for path in found.ignored:
-        note(f"note: {words.printable(path)} is left out; cron does not read a file of that name")
+        note(f"note: skipped {words.printable(path)}: cron ignores files with such a name")
     if not args.tz:
-        note(f"note: times are read in {zone}, this machine's zone")
+        note(f"note: schedules use {zone}, the time zone of this host")
     return connected(lambda client, _: _follow(client, found, zone, args))(args)
 
 
@@ -113,14 +130,21 @@ async def _follow(client: Client, found: Found, zone: str, args: argparse.Namesp
     stale: list[Stale] = []
     try:
         here = await _node_of(client, args.node)
-        where = f"stay on {here}" if here else "run on any node, as this machine is none (--node)"
+        where = (
+            f"run on {here}"
+            if here
+            else "run on any node, because this host is not a node (see --node)"
+        )
         items = _read(found, zone, args, here)
         stale = await _compare(client, found, items, _home(args, here))
     except CronCordError as error:
         if not args.dry_run:
             raise
-        note(f"note: not compared with the jobs that there are: {error.message}")
-        here, where = args.node or socket.gethostname(), "stay on their machine if it is a node"
+        note(f"note: could not compare with the existing jobs: {error.message}")
+        here, where = (
+            args.node or socket.gethostname(),
+            "run on their original host if it is a node",
+        )
         items = _read(found, zone, args, here)
     if not args.json:
         report.say_understood(items, "run on any node" if args.any_node else where)
@@ -143,8 +167,8 @@ async def _node_of(client: Client, named: str) -> str:
     nodes = [node["name"] for node in (await client.get(path_of("nodes")))["items"]]
     if named and named not in nodes:
         raise ConfigError(
-            f"there is no node {named}",
-            hint=f"The nodes are: {', '.join(nodes)}. --any-node lets the jobs run on each.",
+            f"node {named} not found",
+            hint=f"Available nodes: {', '.join(nodes)}. Use --any-node to let the jobs run on any node.",
         )
     return named or next((name for name in nodes if name == socket.gethostname()), "")
 
@@ -213,7 +237,9 @@ def _home(args: argparse.Namespace, here: str) -> Home:
 
 def _may_remove(gone: Sequence[Stale]) -> bool:
     names = ", ".join(words.cell(job.name) for job in gone)
-    return can_ask() and ask(f"The lines of {names} are gone. Remove the jobs?")
+    return can_ask() and ask(
+        f"The crontab lines of these jobs were removed: {names}. Delete the jobs?"
+    )
 
 
 def _tell(

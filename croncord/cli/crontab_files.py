@@ -76,7 +76,7 @@ def _files(directory: Path) -> list[Path]:
     try:
         return sorted(path for path in directory.iterdir() if path.is_file())
     except OSError as e:
-        hint = "The crontabs of all users can be read by root only."
+        hint = "Only root can read the crontabs of all users."
         raise ConfigError(f"cannot read {directory}: {e.strerror}", hint=hint) from e
 
 
@@ -131,11 +131,11 @@ def doubts_about(entry: Entry, crontab: Crontab) -> Iterator[str]:
     first, _, rest = entry.command.strip().partition(" ")
     if crontab.system and _is_user(entry.user) is False:
         yield (
-            f"there is no user {entry.user} on this machine; "
-            "if this is somebody's own crontab, leave --system out"
+            f"user {entry.user} does not exist on this host; "
+            "if this is a user crontab, omit --system"
         )
     elif not crontab.system and rest and _is_user(first) and shutil.which(first) is None:
-        yield f"{first} is a user of this machine; if this is a system crontab, give --system"
+        yield f"{first} is a user on this host; if this is a system crontab, use --system"
 
 
 @cache
@@ -169,6 +169,6 @@ def machine_zone() -> str:
         return _ZONE_FILE.read_text("ascii").strip()
     except (OSError, UnicodeDecodeError) as e:
         raise ConfigError(
-            "this machine does not tell the name of its time zone",
-            hint="Name it, for instance --tz Europe/Berlin.",
+            "cannot detect the time zone of this host",
+            hint="Specify the time zone, for example --tz Europe/Berlin.",
         ) from e

@@ -10,7 +10,7 @@ from croncord.importing.crontab_follow import Stale
 from croncord.importing.crontab_lines import ImportedLine
 from croncord.importing.crontab_origin import Crontab
 
-_TO_DO = {"create": "to create", "update": "to update", "unchanged": "there already"}
+_TO_DO = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
 
 
 def say_understood(items: Sequence[ImportedLine], where: str) -> None:
@@ -26,21 +26,23 @@ def say_understood(items: Sequence[ImportedLine], where: str) -> None:
         if item.spec:
             say(f"    job {words.cell(item.spec.name)}")
         elif item.refusal and item.refusal not in item.sentence:
-            say(paint(f"    is not imported: {words.printable(item.refusal)}", "red"))
+            say(paint(f"    not imported: {words.printable(item.refusal)}", "red"))
         if item.kept:
-            say(f"    stays as it was changed here: {', '.join(item.kept)}")
+            say(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
     if any(item.spec for item in items):
-        say("As under cron, missed times are not caught up.")
-        say("A run that ends with another status than 0 has failed here; cron takes no notice.")
+        say("As with cron, missed runs are skipped.")
+        say("Unlike cron, CronCord treats a non-zero exit status as a failed run.")
     say()
 
 
 def _heading(crontab: Crontab, where: str) -> str:
     whose = f", the crontab of {crontab.user}" if crontab.user else ""
-    text = f"{crontab.path}{whose}, read as {crontab.cron.name} reads it. Its jobs {where}."
+    text = (
+        f"{crontab.path}{whose}, parsed using the rules of {crontab.cron.name}. Its jobs {where}."
+    )
     if crontab.system or crontab.user:
         return text
-    return f"{text} They run as CronCord's own user; --user NAME says whose they are."
+    return f"{text} They run as the CronCord service user unless you pass --user NAME."
 
 
 def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
@@ -48,11 +50,13 @@ def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
     for job in stale:
         name = words.cell(job.name)
         if job.doubt:
-            say(f"{paint('stays        ', 'yellow')} {name}: {words.printable(job.doubt)}")
+            say(f"{paint('kept         ', 'yellow')} {name}: {words.printable(job.doubt)}")
         elif removed:
-            say(f"{paint('removed      ', 'green')} {name}")
+            say(f"{paint('deleted      ', 'green')} {name}")
         else:
-            say(f"{paint('stays        ', 'yellow')} {name}: its line is gone; --yes removes it")
+            say(
+                f"{paint('kept         ', 'yellow')} {name}: its crontab line was removed; use --yes to delete the job"
+            )
 
 
 def say_outcome(items: Sequence[ImportedLine]) -> None:
@@ -60,7 +64,7 @@ def say_outcome(items: Sequence[ImportedLine]) -> None:
     for item in items:
         where = f"{words.printable(item.crontab.path)}, line {item.number}"
         if item.refusal:
-            say(f"{paint('refused      ', 'red')} {where}: {words.printable(item.refusal)}")
+            say(f"{paint('rejected     ', 'red')} {where}: {words.printable(item.refusal)}")
         elif item.spec and item.change:
             say(f"{paint(f'{_done(item):<13}', 'green')} {words.cell(item.spec.name)}")
 
@@ -79,10 +83,10 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
         kinds = CHANGED if done else _TO_DO
         told.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
     if remarks := sum(bool(item.remarks) for item in imported):
-        told.append(f"{remarks} with remarks")
+        told.append(f"{remarks} with notes")
     refused = sum(bool(item.refusal) for item in items)
     jobs = words.plural(len(imported), "job") + (f" ({'; '.join(told)})" if told else "")
-    return f"{jobs}, {words.plural(refused, 'line')} refused."
+    return f"{jobs}, {words.plural(refused, 'line')} rejected."
 
 
 def say_what_is_next(items: Sequence[ImportedLine]) -> None:
@@ -94,10 +98,10 @@ def say_what_is_next(items: Sequence[ImportedLine]) -> None:
     off = "`, `".join(dict.fromkeys(item.crontab.cron.switch_off for item in jobs))
     say()
     if any(item.spec and item.spec.paused for item in new):
-        say("The jobs are paused, and cron goes on. To change over, switch it off")
+        say("The jobs are paused, and cron is still active. To switch over, disable cron")
         say(f"(`{off}`), then import again without --paused.")
     else:
-        say("Cron still runs the same lines: take them out of its crontabs, or switch it off")
+        say("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
         say(f"(`{off}`).")
 
 
@@ -124,6 +128,10 @@ def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
     """Return what is told of a job without a line, in the same shape."""
     told = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
     change = "delete" if removed and not job.doubt else "unchanged"
-    more = {"remarks": [job.doubt or "its line is gone"], "setting": False, "job": job.name}
+    more = {
+        "remarks": [job.doubt or "its crontab line was removed"],
+        "setting": False,
+        "job": job.name,
+    }
     lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": []}
     return {**told, **more, **lists, "change": change, "refused": None}

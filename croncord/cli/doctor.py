@@ -37,7 +37,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "doctor",
         _examine,
         "check ports, quorum, clocks, versions, disks, overdue runs and missing logs; "
-        "exit status 1 when something is bad",
+        "exits with 1 if a check fails",
         example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
 
@@ -79,11 +79,11 @@ async def _door(url: URL) -> HealthCheck:
         return HealthCheck(
             "port",
             "bad",
-            f"{url} did not answer within {_CONNECT_SECONDS} s",
-            "Look whether the machine runs and a firewall lets the port through.",
+            f"{url} did not respond within {_CONNECT_SECONDS} s",
+            "Check that the host is up and that no firewall blocks the port.",
         )
     except OSError as error:
-        advice = "Start the node there, or name another address with --url."
+        advice = "Start the node on that host, or specify another node with --url."
         return HealthCheck("port", "bad", f"{url}: {os_error_text(error)}", advice)
     writer.close()
     return HealthCheck("port", "ok", f"{url} is open")
@@ -97,7 +97,7 @@ def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthC
     causes = []
     if failure := last_failure(data_dir):
         at = f"{failure.at:%Y-%m-%d %H:%M:%S}"
-        told = f"the node of {data_dir} ended at {at} UTC: {failure.message}"
+        told = f"the local node ({data_dir}) exited at {at} UTC: {failure.message}"
         causes.append(HealthCheck("own node", "bad", told, failure.hint))
     service = own_service()
     if service and not (failure and failure.message in service.message):
@@ -112,10 +112,10 @@ def _without_word(data_dir: Path) -> Iterator[HealthCheck]:
     try:
         if not (data_dir / "raft").exists():
             return
-        told = f"the node of {data_dir} does not run, and has left no word why"
+        told = f"the local node ({data_dir}) is not running and did not record an error"
     except OSError as error:
         told = f"{data_dir}: {os_error_text(error)}"
-    advice = "See systemctl status croncord and journalctl -u croncord -n 20"
+    advice = "Check `systemctl status croncord` and `journalctl -u croncord -n 20`."
     yield HealthCheck("own node", "warning", told, advice)
 
 
@@ -123,4 +123,4 @@ def _say(checks: Sequence[HealthCheck]) -> None:
     say_checks(checks, advise=True)
     worst = [f for f in checks if f.verdict != "ok"]
     say()
-    say(f"{len(worst)} of {len(checks)} checks want attention." if worst else "All is well.")
+    say(f"{len(worst)} of {len(checks)} checks need attention." if worst else "All checks passed.")

@@ -18,7 +18,7 @@ def report(error: CronCordError) -> int:
     """
     label = paint("error:", "red", sys.stderr)
     if isinstance(error, Invalid) and len(error.errors) > 1:
-        note(f"{label} {len(error.errors)} values are wrong")
+        note(f"{label} {len(error.errors)} values are invalid")
         for wrong in error.errors:
             note(f"  {words.printable(wrong.field)}: {words.printable(wrong.message)}")
     else:

@@ -37,7 +37,7 @@ def say_checks(checks: Sequence[HealthCheck], *, advise: bool) -> None:
         more = alike[kind] - _ALIKE
         if more > 1 and said[kind] > _ALIKE:
             if said[kind] == _ALIKE + 1:
-                say(f"{'':<6}{check.check:<{room}}  and {more} more like these")
+                say(f"{'':<6}{check.check:<{room}}  and {more} more similar results")
             continue
         mark, colour = _MARKS[check.verdict]
         message = words.printable(check.message)

@@ -30,14 +30,14 @@ Reader = Callable[..., list[Found]]
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `import` and its verbs."""
-    verbs = add_noun(nouns, "import", "turn jobs of Cronicle and Dkron into jobs")
+    verbs = add_noun(nouns, "import", "migrate jobs from Cronicle or Dkron")
     _add(
         verbs,
         "cronicle",
         read_cronicle,
-        "read a Cronicle export and create the jobs that do the same",
-        differs="A script without a directory starts in its user's home, not in /opt/cronicle. None reads its "
-        "job from standard input.",
+        "create jobs from the events in a Cronicle export",
+        differs="A script with no working directory starts in its user's home directory, not in /opt/cronicle. "
+        "Scripts do not receive the job's JSON on standard input.",
         example="control.sh export > cronicle.txt\ncroncord import cronicle cronicle.txt --dry-run\n"
         "croncord import cronicle cronicle.txt --tz Europe/Berlin --paused",
     )
@@ -45,8 +45,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "dkron",
         read_dkron,
-        "read the jobs of Dkron and create the jobs that do the same",
-        differs="A command without a directory starts in its user's home, not where Dkron was started.",
+        "create jobs from a Dkron JSON export",
+        differs="A command with no working directory starts in its user's home directory, "
+        "not in Dkron's working directory.",
         example="curl http://dkron:8080/v1/jobs > jobs.json\ncroncord import dkron jobs.json --dry-run\n"
         "croncord import dkron jobs.json --paused",
     )
@@ -62,24 +63,30 @@ def _add(
         about,
         example=example,
     )
-    verb.add_argument("file", metavar="FILE", help="- is standard input")
+    verb.add_argument("file", metavar="FILE", help="export file, or - for standard input")
     verb.add_argument(
         "--tz",
         default="UTC",
         metavar="ZONE",
-        help="of the old servers, for jobs that name no zone; default UTC",
+        help="time zone of the old servers, used for jobs without their own; default: UTC",
     )
-    verb.add_argument("--prefix", default="", metavar="TEXT", help="put before each job's name")
+    verb.add_argument("--prefix", default="", metavar="TEXT", help="prefix for the job names")
     verb.add_argument(
         "--paused",
         action="store_true",
-        help="keep the jobs paused; import again without this when the old scheduler has stopped",
+        help="import the jobs paused; after you stop the old scheduler, import again without this option",
     )
     verb.add_argument(
-        "--count", type=at_least_one, default=3, metavar="N", help="next runs to show; default 3"
+        "--count",
+        type=at_least_one,
+        default=3,
+        metavar="N",
+        help="number of upcoming runs to show; default: 3",
     )
     verb.add_argument(
-        "--dry-run", action="store_true", help="only show what each becomes, and when it runs"
+        "--dry-run",
+        action="store_true",
+        help="preview the jobs and their run times without importing them",
     )
 
 
@@ -115,7 +122,7 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
         await _say_without_node(client, items)
         if waits:
             say(
-                "The jobs are paused, and the old scheduler goes on. Stop it, then import again "
+                "The jobs are paused, and the old scheduler is still active. Stop it, then import again "
                 "without --paused."
             )
     return 1 if any(item.refusal for item in items) else 0
@@ -154,7 +161,11 @@ async def _say_without_node(client: Client, items: Sequence[ImportedJob]) -> Non
         told = await client.post(f"{path_of('jobs')}:validate", fields, repeatable=True)
         if not told["matching_nodes"]:
             jobs = ", ".join(map(words.cell, names[wanted]))
-            say(paint(f"No node has {words.printable(wanted)} yet, for {jobs}.", "yellow"))
+            say(
+                paint(
+                    f"No node has {words.printable(wanted)} yet. Affected jobs: {jobs}.", "yellow"
+                )
+            )
 
 
 def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
@@ -162,7 +173,7 @@ def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
     for item in items:
         say(paint(words.printable(item.label), "bold"))
         if item.spec is None:
-            say(paint(f"  is not imported: {words.printable(item.refusal)}", "red"))
+            say(paint(f"  not imported: {words.printable(item.refusal)}", "red"))
             continue
         for expression in item.spec.schedule:
             when = explain(expression)
@@ -170,7 +181,7 @@ def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
             say(f"  job {item.spec.name}: {expression}{zone} ({when})")
         after = ", ".join(f"{entry.job} ({entry.on})" for entry in item.spec.after)
         if after:
-            say(f"  after {words.printable(after)}")
+            say(f"  depends on {words.printable(after)}")
         if surroundings := _surroundings(item.spec):
             say(f"  {words.printable(surroundings)}")
         _say_times(item)
@@ -178,7 +189,7 @@ def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
             if remark not in shared:
                 say(paint(f"  note: {words.printable(remark)}", "yellow"))
     for remark in shared:
-        say(paint(f"note for each job: {words.printable(remark)}", "yellow"))
+        say(paint(f"note for all jobs: {words.printable(remark)}", "yellow"))
     say(paint(f"note: {differs}", "yellow"))
     say()
 
@@ -191,24 +202,24 @@ def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
 
 def _surroundings(spec: JobSpec) -> str:
     told = {
-        "as": spec.user,
-        "in": spec.working_directory,
-        "with": ", ".join(spec.environment),
-        "on": ", ".join(spec.target.nodes),
+        "user": spec.user,
+        "working directory": spec.working_directory,
+        "variables": ", ".join(spec.environment),
+        "nodes": ", ".join(spec.target.nodes),
     }
-    return ", ".join(f"{word} {value}" for word, value in told.items() if value)
+    return "; ".join(f"{word}: {value}" for word, value in told.items() if value)
 
 
 def _say_times(item: ImportedJob) -> None:
     new = _told(item.new)
-    when = "paused; once it is resumed: " if item.spec and item.spec.paused else ""
+    when = "paused; after resuming: " if item.spec and item.spec.paused else ""
     if item.old is None:
-        say(f"  new runs  {when}{new or 'none by itself'}")
+        say(f"  new runs  {when}{new or 'none scheduled'}")
     elif item.old == item.new:
-        say(f"  runs      {when}{new or 'none to come'}, old and new alike")
+        say(f"  runs      {when}{new or 'none scheduled'} (same as in the old scheduler)")
     else:
-        say(paint(f"  old runs  {_told(item.old) or 'none to come'}", "yellow"))
-        say(paint(f"  new runs  {when}{new or 'none to come'}", "yellow"))
+        say(paint(f"  old runs  {_told(item.old) or 'none scheduled'}", "yellow"))
+        say(paint(f"  new runs  {when}{new or 'none scheduled'}", "yellow"))
 
 
 def _told(times: Sequence[datetime]) -> str:
@@ -219,7 +230,7 @@ def _say_outcome(items: Sequence[ImportedJob]) -> None:
     for item in items:
         if item.refusal:
             label = words.printable(item.label)
-            say(f"{paint('refused      ', 'red')} {label}: {words.printable(item.refusal)}")
+            say(f"{paint('rejected     ', 'red')} {label}: {words.printable(item.refusal)}")
         elif item.spec and item.change:
             say(f"{paint(f'{CHANGED[item.change]:<13}', 'green')} {item.spec.name}")
 
@@ -231,12 +242,12 @@ def _count(items: Sequence[ImportedJob]) -> str:
     told += [f"{changes.count(kind)} {CHANGED[kind]}" for kind in CHANGED if kind in changes]
     differing = sum(item.old is not None and item.old != item.new for item in kept)
     if differing:
-        told.append(f"{differing} with other run times")
+        told.append(f"{differing} with different run times")
     noted = sum(bool(item.remarks) for item in kept)
     if noted:
         told.append(f"{noted} with notes")
     refused = sum(bool(item.refusal) for item in items)
-    return f"{', '.join(told)}; {refused} refused."
+    return f"{', '.join(told)}; {refused} rejected."
 
 
 def _json(item: ImportedJob) -> dict[str, Any]:

@@ -28,10 +28,12 @@ async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordErro
                 refused[name] = e
             except CronCordError:
                 if done:
-                    note(f"{done - len(refused)} of {len(steps)} were saved before this happened:")
+                    note(
+                        f"{done - len(refused)} of {len(steps)} jobs were saved before this error:"
+                    )
                 raise
     return refused
 
 
-CHANGED: Final = {"create": "created", "update": "updated", "unchanged": "there already"}
+CHANGED: Final = {"create": "created", "update": "updated", "unchanged": "unchanged"}
 """What became of a job, by what importing it does."""

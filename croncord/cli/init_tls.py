@@ -17,8 +17,9 @@ DEFAULT_DIR = Path("croncord-tls")
 DEFAULT_DAYS = 397
 """About thirteen months: renewed once a year, with a month to spare."""
 
+_OUTCOMES = {"made": "created", "kept": "unchanged", "renewed": "renewed"}
 _EXAMPLE = """croncord cluster init-tls --name n1 --host 10.0.0.1 n1.example.com --name n2 --host 10.0.0.2
-croncord cluster init-tls --renew          # new certificates for all nodes that have one"""
+croncord cluster init-tls --renew          # renew all existing node certificates"""
 
 
 class _AddHosts(argparse.Action):
@@ -32,7 +33,7 @@ class _AddHosts(argparse.Action):
         option_string: str | None = None,
     ) -> None:
         if not namespace.wishes:
-            parser.error(f"{option_string} comes after the --name of its node")
+            parser.error(f"{option_string} must follow the --name of its node")
         *others, (name, hosts) = namespace.wishes
         namespace.wishes = [*others, (name, (*hosts, *(values or ())))]
 
@@ -43,7 +44,7 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
         verbs,
         "init-tls",
         init_tls,
-        "make a cluster CA and a certificate per node; what fits already is kept",
+        "create a cluster CA and a TLS certificate for each node; matching valid ones are reused",
         example=_EXAMPLE,
     )
     verb.add_argument(
@@ -51,7 +52,7 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
         type=Path,
         default=DEFAULT_DIR,
         metavar="DIR",
-        help=f"where the files are; default {DEFAULT_DIR}",
+        help=f"directory for the certificates and keys; default: {DEFAULT_DIR}",
     )
     verb.add_argument(
         "--name",
@@ -60,31 +61,31 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
         type=lambda name: (name, ()),
         default=[],
         metavar="NODE",
-        help="a node, as its setting `name` says; repeat for each",
+        help="node name, as in the node's `name` setting; repeat for each node",
     )
     verb.add_argument(
         "--host",
         action=_AddHosts,
         nargs="+",
         metavar="HOST",
-        help="names and addresses of the node named before it; its own machine is always included",
+        help="host names and IP addresses of the preceding --name; localhost is always included",
     )
     verb.add_argument(
-        "--renew", action="store_true", help="new certificates, though the present ones are good"
+        "--renew", action="store_true", help="renew the certificates even if they are still valid"
     )
     verb.add_argument(
         "--renew-within",
         type=whole_number,
         default=0,
         metavar="DAYS",
-        help="renew those that end within so many days",
+        help="renew certificates that expire within this many days",
     )
     verb.add_argument(
         "--days",
         type=at_least_one,
         default=DEFAULT_DAYS,
         metavar="DAYS",
-        help=f"how long certificates are good; default {DEFAULT_DAYS}",
+        help=f"validity period of new certificates; default: {DEFAULT_DAYS}",
     )
 
 
@@ -97,7 +98,9 @@ def init_tls(args: argparse.Namespace) -> int:
     named = args.wishes or [(name, ()) for name in directory.names()]
     wishes = [NodeWish(name, hosts) for name, hosts in named]
     if not wishes:
-        raise ConfigError("no node is named", hint="Name each with --name NODE --host HOST.")
+        raise ConfigError(
+            "no node specified", hint="Specify each node with --name NODE --host HOST."
+        )
     files = directory.provide(wishes, renew=args.renew, days_left=args.renew_within, days=args.days)
     if args.json:
         say_json({"ca": str(directory.ca), "ca_made": directory.made_authority, "nodes": files})
@@ -107,19 +110,21 @@ def init_tls(args: argparse.Namespace) -> int:
 
 
 def _tell(directory: "Directory", files: "Sequence[NodeFiles]") -> None:
-    say(f"CA {'made' if directory.made_authority else 'kept'}: {directory.ca}")
+    say(f"CA {'created' if directory.made_authority else 'unchanged'}: {directory.ca}")
     columns = [
         Column("NODE", lambda row: row["name"]),
-        Column("CERTIFICATE", lambda row: row["outcome"]),
-        Column("UNTIL", lambda row: f"{row['expires_at']:%Y-%m-%d}"),
-        Column("FOR", lambda row: ", ".join(row["hosts"])),
+        Column("CERTIFICATE", lambda row: _OUTCOMES[row["outcome"]]),
+        Column("EXPIRES", lambda row: f"{row['expires_at']:%Y-%m-%d}"),
+        Column("HOSTS", lambda row: ", ".join(row["hosts"])),
     ]
     say_table(columns, [{f: getattr(row, f) for f in row.__struct_fields__} for row in files], "")
     say()
-    say("Put on each node, readable only by the user it runs as:")
+    say("Copy these files to each node, readable only by the user that the node runs as:")
     for row in files:
         say(f"  {row.name}: {row.certificate}  {row.key}  {directory.ca}")
-    say("and start it with --tls-cert cert.pem --tls-key key.pem --tls-ca ca.pem;")
-    say("a node that runs with them already reads renewed ones on SIGHUP.")
-    say("Browsers and programs need ca.pem only: croncord --ca ca.pem, curl --cacert ca.pem.")
-    note(f"note: {directory.ca_key} signs for the whole cluster. Keep it here, off the nodes.")
+    say("Then start the node with --tls-cert cert.pem --tls-key key.pem --tls-ca ca.pem.")
+    say("A node that already uses TLS reloads renewed certificates on SIGHUP.")
+    say("Browsers and API clients need only ca.pem: croncord --ca ca.pem, curl --cacert ca.pem.")
+    note(
+        f"note: {directory.ca_key} can sign certificates for the whole cluster. Do not copy it to the nodes."
+    )

@@ -29,7 +29,11 @@ from croncord.domain.job_fields import unusual
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `job` and its verbs."""
-    verbs = add_noun(nouns, "job", "create, show, change and start jobs")
+    verbs = add_noun(
+        nouns,
+        "job",
+        "create, edit and run jobs: schedules, retries, timeouts, concurrency and dependencies",
+    )
     listing = add_verb(
         verbs,
         "list",
@@ -38,22 +42,32 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example="croncord job list backup --tag prod\ncroncord job list --state failed --json",
     )
     listing.add_argument(
-        "q", nargs="*", metavar="WORD", help="found in name, description, owner, tags or script"
+        "q", nargs="*", metavar="WORD", help="search in name, description, owner, tags and script"
     )
-    listing.add_argument("--tag")
-    listing.add_argument("--state", help="paused, waiting, running, or the state of the last run")
-    listing.add_argument("--node", metavar="NAME", help="only jobs that may run there")
+    listing.add_argument("--tag", help="only jobs with this tag")
+    listing.add_argument(
+        "--state",
+        help="only jobs in this state: paused, running, waiting (queued or not run yet), "
+        "or the state of the last run",
+    )
+    listing.add_argument("--node", metavar="NAME", help="only jobs that can run on this node")
     listing.add_argument(
         "--sort",
         metavar="FIELD",
-        help="name, next_run, last_run or updated_at; --sort=-FIELD for the other way round",
+        help="sort by name, next_run, last_run or updated_at; use --sort=-FIELD to reverse the order",
     )
-    listing.add_argument("--limit", type=at_least_one, metavar="N", help="default: all")
+    listing.add_argument(
+        "--limit", type=at_least_one, metavar="N", help="maximum number of jobs; default: all"
+    )
     show = add_verb(
-        verbs, "show", connected(show_job), "show one job", example="croncord job show backup"
+        verbs,
+        "show",
+        connected(show_job),
+        "show the details of a job",
+        example="croncord job show backup",
     )
-    show.add_argument("job", metavar="NAME")
-    show.add_argument("--script", action="store_true", help="print the script and nothing else")
+    show.add_argument("job", metavar="NAME", help="job name")
+    show.add_argument("--script", action="store_true", help="print only the script")
     create = add_verb(
         verbs,
         "create",
@@ -65,20 +79,23 @@ def add_parser(nouns: Nouns[Any]) -> None:
             "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -"
         ),
     )
-    create.add_argument("name", metavar="NAME")
+    create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
     job_edit.add_verb_edit(verbs)
     delete = add_verb(
         verbs,
         "delete",
         connected(delete_job),
-        "delete a job; its history stays",
+        "delete a job; its run history is retained",
         example="croncord job delete backup --kill",
         prints_data=False,
     )
-    delete.add_argument("job", metavar="NAME")
-    delete.add_argument("--kill", action="store_true", help="also end what runs of it")
-    for name, about in (("pause", "no ticks until it is resumed"), ("resume", "ticks again")):
+    delete.add_argument("job", metavar="NAME", help="job name")
+    delete.add_argument("--kill", action="store_true", help="also kill the job's active runs")
+    for name, about in (
+        ("pause", "its scheduled runs are skipped until you resume it"),
+        ("resume", "it runs on its schedule again"),
+    ):
         verb = add_verb(
             verbs,
             name,
@@ -86,7 +103,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
             f"{name} a job: {about}",
             example=f"croncord job {name} backup",
         )
-        verb.add_argument("job", metavar="NAME")
+        verb.add_argument("job", metavar="NAME", help="job name")
     job_run.add_verb_run(verbs)
     job_run.add_verb_try(verbs)
     job_run.add_verb_why(verbs)
@@ -96,10 +113,10 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "history",
         connected(show_history),
-        "list the runs of a job, the newest first",
+        "list the runs of a job, newest first",
         example="croncord job history backup --state failed",
     )
-    history.add_argument("job", metavar="NAME")
+    history.add_argument("job", metavar="NAME", help="job name")
     add_run_filters(history)
     job_apply.add_verbs_export_and_apply(verbs)
 
@@ -116,7 +133,7 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
     columns = [
         Column("NAME", lambda j: words.cell(j["name"])),
         Column("SCHEDULE", _schedule),
-        Column("ZONE", lambda j: words.cell(j["timezone"])),
+        Column("TIME ZONE", lambda j: words.cell(j["timezone"])),
         Column("STATE", lambda j: words.cell(j["state"]), colour=state_colour),
         Column("NEXT RUN", lambda j: words.relative(j.get("next_run"), now)),
         Column("LAST RUN", lambda j: _last_run(j, now)),
@@ -157,12 +174,12 @@ def _summary(job: dict[str, Any], now: datetime) -> str:
     if job.get("paused"):
         return f"{name} is paused."
     if job.get("running"):
-        return f"{name} has {words.plural(job['running'], 'open run')}."
+        return f"{name} has {words.plural(job['running'], 'active run')}."
     if job.get("next_run"):
         return f"{name} runs next {words.relative(job['next_run'], now)}."
     if job["target"].get("on_boot"):
-        return f"{name} runs when its machine has started."
-    return f"{name} runs when it is asked to."
+        return f"{name} runs when its host boots."
+    return f"{name} has no upcoming scheduled run."
 
 
 _SHOWN = frozenset(
@@ -184,43 +201,43 @@ def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
         ("owner", words.cell(job["owner"])),
         ("tags", words.cell(job["tags"])),
         ("schedule", words.cell(job["schedule"])),
-        ("zone", f"{job['timezone']}, clock changes: {job['dst']}"),
-        ("from", words.absolute(job.get("start_at"), now)),
-        ("until", words.absolute(job.get("end_at"), now)),
+        ("time zone", f"{job['timezone']}, DST policy: {job['dst']}"),
+        ("start at", words.absolute(job.get("start_at"), now)),
+        ("end at", words.absolute(job.get("end_at"), now)),
         ("next run", words.absolute(job.get("next_run"), now)),
         ("last run", _last_run(job, now)),
         ("nodes", _where(target)),
-        ("overlap", job["overlap"]),
+        ("concurrency policy", job["overlap"]),
         (
-            "misfire",
+            "misfire policy",
             f"{job['misfire']['policy']} within {words.span(job['misfire']['window_seconds'])}",
         ),
-        ("delivery", job["delivery"]),
-        ("time limit", words.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
+        ("delivery guarantee", job["delivery"]),
+        ("timeout", words.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
         ("retries", words.cell(retries["count"] or None)),
-        ("expected", _expected(job)),
-        ("told", _told(job["notify"])),
+        ("missed-run alert", _expected(job)),
+        ("notifications", _told(job["notify"])),
         ("user", words.cell(job["user"])),
-        ("directory", words.cell(job["working_directory"])),
+        ("working directory", words.cell(job["working_directory"])),
         ("environment", words.cell(job["environment"])),
-        *((("asks for", _asked(asked)),) if (asked := job.get("parameters")) else ()),
-        ("script", f"{words.size(len(script))}; `croncord job show NAME --script` prints it"),
+        *((("parameters", _asked(asked)),) if (asked := job.get("parameters")) else ()),
+        ("script", f"{words.size(len(script))}; print it with `croncord job show NAME --script`"),
         *((title.lower(), words.cell(value)) for title, value in unusual(job, but=_SHOWN)),
         ("version", f"{job['version']}, by {words.cell(job['updated_by'])}"),
-        ("changed", words.absolute(job["updated_at"], now)),
+        ("updated", words.absolute(job["updated_at"], now)),
     ]
 
 
 def _expected(job: dict[str, Any]) -> str:
     seconds = job["expect_within_seconds"]
-    return f"a success every {words.span(seconds)}" if seconds else "-"
+    return f"if no run succeeds for {words.span(seconds)}" if seconds else "-"
 
 
 def _told(notify: dict[str, Any]) -> str:
     if notify["muted"]:
-        return "nobody"
-    kinds = words.cell(", ".join(notify["on"])) or "what the cluster's settings say"
-    channels = words.cell(", ".join(notify["channels"])) or "the cluster's channels"
+        return "muted"
+    kinds = words.printable(", ".join(notify["on"])) or "default events"
+    channels = words.printable(", ".join(notify["channels"])) or "default channels"
     return f"{kinds}; to {channels}"
 
 
@@ -239,7 +256,11 @@ def _asked(parameters: list[dict[str, Any]]) -> str:
 def _where(target: dict[str, Any]) -> str:
     wanted = [words.cell(target[k]) for k in ("nodes", "labels") if target[k]]
     among = " with ".join(wanted) or "any"
-    return f"every one of: {among}" if target["every_node"] else f"{among}, {target['strategy']}"
+    return (
+        f"every matching node: {among}"
+        if target["every_node"]
+        else f"{among}, {target['strategy']}"
+    )
 
 
 async def create_job(client: Client, args: argparse.Namespace) -> None:

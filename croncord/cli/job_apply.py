@@ -37,15 +37,15 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         verbs,
         "export",
         connected(export_jobs),
-        "print jobs as a file that `job apply` reads",
+        "print job definitions as a job file for `job apply`",
         example="croncord job export > jobs.toml\ncroncord job export backup report --json",
     )
-    export.add_argument("jobs", nargs="*", metavar="NAME", help="default: all")
+    export.add_argument("jobs", nargs="*", metavar="NAME", help="job names; default: all")
     apply = add_verb(
         verbs,
         "apply",
         connected(apply_jobs),
-        "make the cluster's jobs those of a TOML, JSON or YAML file, showing the difference first",
+        "create or update jobs from TOML, JSON or YAML files (jobs as code); prints the diff first",
         example="croncord job apply -f jobs.toml --dry-run\ncroncord job apply -f jobs/ --prune",
     )
     apply.add_argument(
@@ -54,21 +54,29 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         required=True,
         type=existing_path,
         metavar="FILE|DIR",
-        help="a file, or a directory of .toml, .json and .yaml files",
+        help="a job file, or a directory of .toml, .json and .yaml files",
     )
-    apply.add_argument("--dry-run", action="store_true", help="only show the difference")
-    apply.add_argument("--prune", action="store_true", help="delete jobs that no file describes")
+    apply.add_argument(
+        "--dry-run", action="store_true", help="print the diff without changing anything"
+    )
+    apply.add_argument(
+        "--prune", action="store_true", help="delete jobs that are not defined in the files"
+    )
     apply.add_argument("--yes", action="store_true", help="do not ask before deleting")
 
     schema = add_verb(
         verbs,
         "schema",
         show_schema,
-        "print the JSON Schema of a file that `job apply` reads, for editors",
+        "print the JSON Schema of job files, for validation and completion in editors",
         example="croncord job schema > jobs.schema.json\ncroncord job schema --one",
         prints_data=False,
     )
-    schema.add_argument("--one", action="store_true", help="of one job, as the API reads it")
+    schema.add_argument(
+        "--one",
+        action="store_true",
+        help="print the schema of a single job, as the HTTP API accepts it",
+    )
 
 
 def show_schema(args: argparse.Namespace) -> int:
@@ -88,7 +96,7 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
     """Show what differs from the files and, unless told not to, change it."""
     files = read_jobs(args.file)
     if files.left_out:
-        note(f"Not read, as no .toml, .json or .yaml files: {_names(files.left_out)}")
+        note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
     current = {job["name"]: job for job in await client.items(path_of("jobs"))}
     changes = plan(files.jobs, current, prune=args.prune)
     if any(c.kind == "delete" for c in changes):
@@ -106,11 +114,11 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
         return 1
     refused = await save_each("applying", steps)
     for name, error in refused.items():
-        note(f"{paint('refused:', 'red')} {words.cell(name)}: {words.printable(error.message)}")
+        note(f"{paint('rejected:', 'red')} {words.cell(name)}: {words.printable(error.message)}")
     if args.json:
         say_json([_json(c, refused.get(c.name), done=not args.dry_run) for c in changes])
     elif steps:
-        say(f"Done: {len(steps) - len(refused)} of {words.plural(len(steps), 'change')}.")
+        say(f"Applied {len(steps) - len(refused)} of {words.plural(len(steps), 'change')}.")
     return 1 if refused else 0
 
 
@@ -131,7 +139,7 @@ def _spared(
         elif file := elsewhere.get(change.name):
             name = words.cell(change.name)
             note(
-                f"Kept: {name}, for {words.printable(str(file))} describes it, though it is not read."
+                f"Not deleting {name}: it is defined in {words.printable(str(file))}, which was skipped."
             )
         elif may_delete(change.name):
             yield change
@@ -186,7 +194,7 @@ def _say_script_difference(before: str, after: str) -> None:
     if len(lines) > _SCRIPT_LINES_MAX:
         say(f"      … and {len(lines) - _SCRIPT_LINES_MAX} more lines")
     if not lines:
-        say("      only line ends differ")
+        say("      only line endings differ")
 
 
 def _json(change: JobChange, error: Exception | None, *, done: bool) -> dict[str, Any]:

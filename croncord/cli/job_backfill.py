@@ -21,24 +21,32 @@ def add_verb_backfill(verbs: Verbs[Any]) -> None:
         verbs,
         "backfill",
         connected(backfill),
-        "run a job for ticks that lie in the past; without times, list what is under way",
+        "run a job for past scheduled times; without --since and --until, list active backfills",
         example=(
             "croncord job backfill report --since 2026-11-01 --until 2026-11-08 --max-parallel 2\n"
             "croncord job backfill report\n"
             "croncord job backfill report --cancel 5d0c0d62a1f3b7e4"
         ),
     )
-    verb.add_argument("job", metavar="NAME")
-    verb.add_argument("--since", type=moment, metavar="TIME", help="the first tick is not earlier")
-    verb.add_argument("--until", type=moment, metavar="TIME", help="all ticks are before this")
+    verb.add_argument("job", metavar="NAME", help="job name")
     verb.add_argument(
-        "--max-parallel", type=at_least_one, default=1, metavar="N", help="default: 1"
+        "--since", type=moment, metavar="TIME", help="start of the time range (inclusive)"
     )
     verb.add_argument(
-        "--dependents", action="store_true", help="also start jobs that run after this one"
+        "--until", type=moment, metavar="TIME", help="end of the time range (exclusive)"
     )
-    verb.add_argument("--cancel", metavar="ID", help="end what waits of this backfill")
-    verb.add_argument("--kill", action="store_true", help="with --cancel, also end what runs")
+    verb.add_argument(
+        "--max-parallel",
+        type=at_least_one,
+        default=1,
+        metavar="N",
+        help="maximum number of concurrent runs; default: 1",
+    )
+    verb.add_argument("--dependents", action="store_true", help="also start downstream jobs")
+    verb.add_argument("--cancel", metavar="ID", help="cancel the queued runs of this backfill")
+    verb.add_argument(
+        "--kill", action="store_true", help="with --cancel, also kill the runs in progress"
+    )
 
 
 async def backfill(client: Client, args: argparse.Namespace) -> None:
@@ -47,11 +55,16 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
     if args.cancel:
         query = {"kill": "true" if args.kill else None}
         await client.delete(path_of("jobs", args.job, "backfill", args.cancel), query)
-        say(f"Cancelled {words.cell(args.cancel)}.")
+        say(f"Canceled backfill {words.cell(args.cancel)}.")
     elif args.since or args.until:
         missing = [name for name in ("since", "until") if getattr(args, name) is None]
         if missing:
-            raise Invalid([FieldError(name, "is needed too") for name in missing])
+            raise Invalid(
+                [
+                    FieldError(name, "is required: specify both --since and --until")
+                    for name in missing
+                ]
+            )
         zone = (await client.get(path_of("jobs", args.job)))["timezone"]
         body = {
             "since": iso_utc(instant_in(args.since, zone, field="since")),
@@ -78,9 +91,9 @@ def _say_all(found: list[dict[str, Any]], *, as_json: bool) -> None:
         return
     columns = [
         Column("BACKFILL", lambda b: words.cell(b["id"])),
-        Column("WAITING", lambda b: str(b["waiting"]), align="right"),
+        Column("QUEUED", lambda b: str(b["waiting"]), align="right"),
         Column("RUNNING", lambda b: str(b["running"]), align="right"),
         Column("FROM", lambda b: words.cell(b["since"])),
         Column("TO", lambda b: words.cell(b["until"])),
     ]
-    say_table(columns, found, "No backfill is under way.")
+    say_table(columns, found, "There are no active backfills.")

@@ -45,10 +45,13 @@ class Draft:
             # The person's own command, as every tool takes it: words, the first one a program.
             status = subprocess.run(command, check=False).returncode  # noqa: S603
         except (OSError, ValueError) as e:
-            raise ConfigError(f"cannot start the editor {editor!r}: {e}", hint="Set EDITOR.") from e
+            raise ConfigError(
+                f"cannot start the editor {editor!r}: {e}",
+                hint="Set the EDITOR environment variable.",
+            ) from e
         if status != 0:
             raise ConfigError(
-                f"the editor {editor!r} ended with status {status}; nothing was changed"
+                f"the editor {editor!r} exited with status {status}; nothing was changed"
             )
         text = read_text(self.path)
         return text if text.strip() and text != self._original else None
@@ -59,8 +62,8 @@ class Draft:
 
 
 _HEADER = """\
-# Save and close to change the job; leave it as it is, or empty it, to change nothing.
-# A field that is left out gets its default.
+# Save and close this file to update the job. To cancel, leave it unchanged or empty it.
+# Omitted fields are reset to their defaults.
 """
 
 
@@ -70,13 +73,13 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         verbs,
         "edit",
         connected(edit_job),
-        "change a job: with options just these fields, without any in $EDITOR",
+        "update the fields that you pass as options; without options, open the job in $EDITOR",
         example=(
             "croncord job edit backup\n"
             "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh"
         ),
     )
-    edit.add_argument("job", metavar="NAME")
+    edit.add_argument("job", metavar="NAME", help="job name")
     add_field_options(edit, new=False)
 
 
@@ -85,14 +88,14 @@ async def edit_job(client: Client, args: argparse.Namespace) -> None:
     fields = fields_of(args)
     if fields:
         job = await client.patch(path_of("jobs", args.job), fields)
-        say_saved(job, "Changed", as_json=args.json)
+        say_saved(job, "Updated", as_json=args.json)
         return
     job = await client.get(path_of("jobs", args.job))
     changed = await _edit_by_hand(client, job)
     if changed is None:
         note("Nothing was changed.")
     else:
-        say_saved(changed, "Changed", as_json=args.json)
+        say_saved(changed, "Updated", as_json=args.json)
 
 
 def say_saved(job: dict[str, Any], done: str, *, as_json: bool) -> None:
@@ -104,11 +107,11 @@ def say_saved(job: dict[str, Any], done: str, *, as_json: bool) -> None:
     if due:
         then = f"Next run: {words.absolute(due, datetime.now(UTC))}."
     elif job.get("paused"):
-        then = f"No run starts by itself until `croncord job resume {job['name']}`."
+        then = f"No scheduled runs start until you run `croncord job resume {job['name']}`."
     elif job["target"].get("on_boot"):
-        then = "It runs when its machine has started."
+        then = "It runs when its host boots."
     else:
-        then = "It is not due by itself."
+        then = "It has no upcoming scheduled run."
     say(f"{done} {words.cell(job['name'])}. {then}")
 
 
@@ -125,11 +128,11 @@ async def _edit_by_hand(client: Client, job: dict[str, Any]) -> dict[str, Any] |
             )
         except CronCordError as e:
             if not can_ask():
-                note(f"Your text is kept in {draft.path}.")
+                note(f"Your edits are saved in {draft.path}.")
                 raise
             errors.report(e)
             if not ask("Edit again?"):
-                note(f"Your text is kept in {draft.path}.")
+                note(f"Your edits are saved in {draft.path}.")
                 return None
         else:
             draft.discard()
@@ -140,6 +143,6 @@ def _read(text: str) -> dict[str, Any]:
     try:
         fields = parse(text, "TOML")
     except ValueError as e:
-        raise ConfigError(f"this is not TOML: {e}") from e
+        raise ConfigError(f"invalid TOML: {e}") from e
     spec: dict[str, Any] = write_fields(read_job(fields))
     return spec

@@ -26,12 +26,12 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
 
 def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
     """Add one option for each thing that can be said about a job; a new one needs a script."""
-    group = parser.add_argument_group("the job")
+    group = parser.add_argument_group("job options")
     group.add_argument(
         "--script",
         metavar="FILE|-",
         required=new,
-        help="file with the script; - reads standard input",
+        help="script file, or - for standard input",
     )
     for field in FIELDS:
         if field.option:
@@ -80,7 +80,7 @@ def _once(field: JobField, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
     if len(found) < len(pairs) and field.name != "environment":  # there the last one counts
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
-        raise Invalid([FieldError(field.name, f"{twice!r} is given twice")])
+        raise Invalid([FieldError(field.name, f"{twice!r} is specified twice")])
     return found
 
 

@@ -28,16 +28,19 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
         verbs,
         "why",
         connected(tell_why),
-        "tell what became of a tick, and what keeps a job from running",
+        "explain what happened to a scheduled run, and why a job is not running",
         example=(
             "croncord job why backup\n"
             "croncord job why backup --at 2026-11-24T02:30:00Z\n"
-            "croncord job why backup --at 2026-03-29T02:30   # on the clock of the job's zone"
+            "croncord job why backup --at 2026-03-29T02:30   # in the job's time zone"
         ),
     )
-    why.add_argument("job", metavar="NAME")
+    why.add_argument("job", metavar="NAME", help="job name")
     why.add_argument(
-        "--at", default="", metavar="TIME", help="a time; without zone in the job's. Default: now"
+        "--at",
+        default="",
+        metavar="TIME",
+        help="time to explain, in the job's time zone unless it has an offset; default: now",
     )
 
 
@@ -48,7 +51,7 @@ async def tell_why(client: Client, args: argparse.Namespace) -> None:
         say_json(told)
         return
     say(words.printable(told["summary"]))
-    for heading, sentences in (("How it came", told["sentences"]), ("Now", told["now"])):
+    for heading, sentences in (("Timeline", told["sentences"]), ("Now", told["now"])):
         say()
         say(f"{heading}:")
         for sentence in sentences:
@@ -73,7 +76,7 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         verbs,
         "run",
         connected(run_job),
-        "run a job once, now or later",
+        "start a manual run of a job, now or at a later time",
         example=(
             "croncord job run backup --wait\n"
             "croncord job run restore --param CUSTOMER=4711 --wait\n"
@@ -82,18 +85,20 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
             "croncord job run report --env MONTH=2026-10 --node node-2 --follow"
         ),
     )
-    run.add_argument("job", metavar="NAME")
+    run.add_argument("job", metavar="NAME", help="job name")
     run.add_argument(
-        "--wait", action="store_true", help="until it has ended; exit status 1 if it failed"
+        "--wait",
+        action="store_true",
+        help="wait until the run finishes; exits with 1 if it did not succeed",
     )
-    run.add_argument("--follow", action="store_true", help="like --wait, and print its output")
+    run.add_argument("--follow", action="store_true", help="like --wait, and also stream the logs")
     run.add_argument(
         "--param",
         action="append",
         default=[],
         type=pair,
         metavar="NAME=VALUE",
-        help="a value that the job asks for, or @PATH for a file; repeatable",
+        help="set a parameter; use NAME=@PATH for an input file; repeatable",
     )
     run.add_argument(
         "--env",
@@ -101,18 +106,21 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         default=[],
         type=pair,
         metavar="KEY=VALUE",
-        help="a variable for this run only; repeatable",
+        help="environment variable for this run only; repeatable",
     )
     run.add_argument(
         "--at",
         type=moment,
         metavar="TIME",
-        help="not now, but then; without zone on the clock of the job's",
+        help="start the run at this time, in the job's time zone unless it has an offset",
     )
+    run.add_argument("--no-dependents", action="store_true", help="do not start downstream jobs")
     run.add_argument(
-        "--no-dependents", action="store_true", help="start no job that runs after this one"
+        "--node",
+        default="",
+        metavar="NAME",
+        help="node to run on; default: chosen by the job's target settings",
     )
-    run.add_argument("--node", default="", metavar="NAME", help="where; default: the job's rule")
 
 
 async def run_job(client: Client, args: argparse.Namespace) -> int:
@@ -146,26 +154,26 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
         verbs,
         "try",
         connected(try_job),
-        "run a script or a job file once without saving it, and print the output",
+        "start a test run of a script or job file without saving it, and stream the logs",
         example=(
             "croncord job try sweep.sh\n"
-            "croncord job try backup.sh --job backup   # as that job runs, with this script\n"
+            "croncord job try backup.sh --job backup   # use the settings of the job backup\n"
             "croncord job try new-job.toml"
         ),
         prints_data=False,
     )
     trying.add_argument(
-        "file", metavar="FILE", help="a script, or one job as .toml, .json or .yaml"
+        "file", metavar="FILE", help="a script, or a .toml, .json or .yaml file with one job"
     )
     trying.add_argument(
-        "--job", metavar="NAME", help="run the script with all else that this job says"
+        "--job", metavar="NAME", help="run the script with the settings of this job"
     )
 
 
 async def try_job(client: Client, args: argparse.Namespace) -> int:
     """Run a definition once; returns 1 when it did not succeed."""
     run = await client.post(f"{path_of('jobs')}:try", await _tried(client, args))
-    note(f"Trial run {run['id']}:")
+    note(f"Test run {run['id']}:")
     await follow_run(client, run)
     run = await wait_until_ended(client, run["id"])
     note(summary(run))
@@ -178,10 +186,12 @@ async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
         job = await client.get(path_of("jobs", args.job)) if args.job else {}
         return {**job, "script": read_script(args.file)}
     if args.job:
-        raise ConfigError("--job is for a script; the job file says all", hint="Leave out --job.")
+        raise ConfigError("--job works only with a script, not with a job file", hint="Omit --job.")
     jobs = read_jobs(Path(args.file)).jobs
     if len(jobs) != 1:
-        raise ConfigError(f"{args.file} describes {len(jobs)} jobs", hint="Try one at a time.")
+        raise ConfigError(
+            f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
+        )
     fields: dict[str, Any] = write_fields(jobs[0])
     return fields
 
@@ -190,10 +200,10 @@ def _waits(run: dict[str, Any]) -> str:
     """Say what a run waits for before it may start; empty for nothing."""
     name = f"Run {run['id']} of {words.cell(run['job'])}"
     if (run.get("approval") or {}).get("by") == "":
-        return f"{name} waits until somebody else approves it."
+        return f"{name} is waiting for approval by another user."
     if run.get("is_later"):
         when = words.absolute(run["nominal_time"], datetime.now(UTC))
-        return f"{name} starts {when}. `croncord run kill {run['id']}` takes it back."
+        return f"{name} starts at {when}. To cancel it, run `croncord run kill {run['id']}`."
     return ""
 
 

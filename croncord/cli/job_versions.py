@@ -20,22 +20,26 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
         verbs,
         "versions",
         connected(show_versions),
-        "list what a job was: who changed what, when; or what one version changed",
+        "list the version history of a job, or show the changes in one version",
         example="croncord job versions backup\ncroncord job versions backup 3",
     )
-    versions.add_argument("job", metavar="NAME")
+    versions.add_argument("job", metavar="NAME", help="job name")
     versions.add_argument(
-        "version", nargs="?", type=at_least_one, metavar="VERSION", help="show what it changed"
+        "version",
+        nargs="?",
+        type=at_least_one,
+        metavar="VERSION",
+        help="show the changes in this version",
     )
     restore = add_verb(
         verbs,
         "restore",
         connected(restore_version),
-        "save an earlier version of a job as its newest one",
+        "roll back a job by saving an earlier version as a new version",
         example="croncord job restore backup 3",
     )
-    restore.add_argument("job", metavar="NAME")
-    restore.add_argument("version", type=at_least_one, metavar="VERSION")
+    restore.add_argument("job", metavar="NAME", help="job name")
+    restore.add_argument("version", type=at_least_one, metavar="VERSION", help="version to restore")
 
 
 async def show_versions(client: Client, args: argparse.Namespace) -> None:
@@ -44,8 +48,8 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
     if args.version is not None:
         found = next((item for item in items if item["version"] == args.version), None)
         if found is None:
-            hint = f"Those kept are {', '.join(str(item['version']) for item in items)}."
-            raise NotFound(f"version {args.version} is not kept", hint=hint)
+            hint = f"Available versions: {', '.join(str(item['version']) for item in items)}."
+            raise NotFound(f"version {args.version} not found", hint=hint)
         if args.json:
             say_json(found)
         else:
@@ -58,16 +62,16 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
             Column("VERSION", lambda v: str(v["version"]), align="right"),
             Column("SAVED", lambda v: words.relative(v["updated_at"], now)),
             Column("BY", lambda v: words.cell(v["updated_by"])),
-            Column("CHANGED", lambda v: words.cell(v["changed"])),
+            Column("CHANGED FIELDS", lambda v: words.cell(v["changed"])),
         ]
-        say_table(columns, items, "No version is kept.")
+        say_table(columns, items, "No versions are stored.")
 
 
 def _say_changes(version: dict[str, Any], *, is_oldest: bool) -> None:
     by = words.cell(version["updated_by"])
     say(f"Version {version['version']}, saved {version['updated_at']} by {by}.")
     if not version["diff"]:
-        say("The oldest that is kept." if is_oldest else "Nothing was changed.")
+        say("This is the oldest stored version." if is_oldest else "Nothing was changed.")
     for change in version["diff"]:
         say()
         say(f"{change['field']}:")

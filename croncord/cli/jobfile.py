@@ -47,7 +47,7 @@ def read_jobs(path: Path) -> JobFiles:
         files = sorted(entry for entry in entries if entry.suffix.lower() in _KINDS)
         others = {entry for entry in entries.difference(files) if entry.name[0] != "."}
         if not files:
-            raise ConfigError(f"{path} holds no .toml, .json or .yaml file")
+            raise ConfigError(f"{path} contains no .toml, .json or .yaml file")
     jobs: list[JobSpec] = []
     errors: list[FieldError] = []
     for file in files:
@@ -91,8 +91,12 @@ def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
             value = _parsed(text, file, kind) if "script" in text else None  # each job has one
         except CronCordError as error:
             if kinds and must_tell:
-                message = f"--prune: which jobs does it describe? {error.message}"
-                raise ConfigError(message, hint="Mend the file, or move it away.") from None
+                message = (
+                    f"--prune cannot determine which jobs a skipped file defines: {error.message}"
+                )
+                raise ConfigError(
+                    message, hint="Fix the file, or move it out of the directory."
+                ) from None
             continue
         with contextlib.suppress(ConfigError):
             yield from (str(job.get("name")) for job in jobs_in(value, str(file)))
@@ -102,7 +106,9 @@ def _parsed(text: str, file: Path, kind: str) -> Any:
     try:
         return parse(text, kind)
     except ValueError as e:
-        raise ConfigError(f"{file} is not {kind}: {e}", hint=pasted_signs(text, str(e))) from e
+        raise ConfigError(
+            f"{file} is not valid {kind}: {e}", hint=pasted_signs(text, str(e))
+        ) from e
 
 
 def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
@@ -110,7 +116,7 @@ def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
     if "script_file" in fields:
         beside = fields.pop("script_file")
         if "script" in fields:
-            message = "is given beside script; one of them is enough"
+            message = "cannot be combined with script; use only one of them"
             raise Invalid([FieldError("script_file", message)])
         fields["script"] = read_script(str(file.parent / str(beside)))
     return read_job(fields)

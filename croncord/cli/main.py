@@ -32,30 +32,32 @@ Nouns = Mapping[str, Noun]
 DESCRIPTION = "A distributed, highly available cron scheduler. No database or broker needed."
 
 NOUNS: Nouns = {
-    "job": Noun("croncord.cli.job", "create, show, change and start jobs"),
-    "run": Noun("croncord.cli.run", "show and end runs, read their output"),
-    "calendar": Noun("croncord.cli.calendar", "times that jobs keep to, such as holidays"),
-    "schedule": Noun("croncord.cli.schedule", "ask what a schedule means"),
-    "crontab": Noun("croncord.cli.crontab", "turn crontabs into jobs"),
-    "import": Noun("croncord.cli.import_jobs", "turn jobs of Cronicle and Dkron into jobs"),
-    "node": Noun("croncord.cli.node", "show, drain and remove machines"),
+    "job": Noun("croncord.cli.job", "create, edit and run jobs: schedules, retries, timeouts"),
+    "run": Noun("croncord.cli.run", "inspect and control runs: logs, artifacts, workflows (DAGs)"),
+    "calendar": Noun(
+        "croncord.cli.calendar", "manage calendars that allow or block runs, such as holidays"
+    ),
+    "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
+    "crontab": Noun("croncord.cli.crontab", "migrate jobs from crontabs"),
+    "import": Noun("croncord.cli.import_jobs", "migrate jobs from Cronicle or Dkron"),
+    "node": Noun("croncord.cli.node", "list, drain and remove nodes"),
     "cluster": Noun(
-        "croncord.cli.cluster", "the state of the whole, letting machines in, pausing it"
+        "croncord.cli.cluster", "manage the cluster: health, failover, join tokens, backup, TLS"
     ),
-    "user": Noun("croncord.cli.user", "people who sign in"),
-    "secret": Noun("croncord.cli.secret", "values that jobs are given and nobody is shown"),
-    "notification": Noun(
-        "croncord.cli.notification", "who is told what about jobs and the cluster"
-    ),
-    "token": Noun("croncord.cli.token", "keys for programs"),
+    "user": Noun("croncord.cli.user", "manage users and their roles (RBAC)"),
+    "secret": Noun("croncord.cli.secret", "manage encrypted secrets for jobs"),
+    "notification": Noun("croncord.cli.notification", "manage alerts and notification channels"),
+    "token": Noun("croncord.cli.token", "manage API tokens"),
     "webhook": Noun(
         "croncord.cli.address",
         "manage webhooks that start jobs, and ping URLs for heartbeats",
         old_name="address",
     ),
-    "audit": Noun("croncord.cli.audit", "who changed what"),
-    "doctor": Noun("croncord.cli.doctor", "find what is wrong, and what to do"),
-    "setup-link": Noun("croncord.cli.setup_link", "a new sign-in link for the browser"),
+    "audit": Noun("croncord.cli.audit", "show or export the audit log"),
+    "doctor": Noun("croncord.cli.doctor", "troubleshoot: run health checks and suggest fixes"),
+    "setup-link": Noun(
+        "croncord.cli.setup_link", "print a one-time link to set up an admin in the web UI"
+    ),
 }
 
 
@@ -66,7 +68,7 @@ def root_parser(nouns: Nouns) -> Parser:
         prog="croncord",
         usage="croncord [--url URL] [--token TOKEN] [--ca FILE] COMMAND …",
         description=DESCRIPTION,
-        epilog=f"commands:\n{listed}\n\nexample:\n  croncord demo\n  croncord job --help",
+        epilog=f"commands:\n{listed}\n\nexamples:\n  croncord demo\n  croncord job --help",
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
     add_connection_options(parser)
@@ -94,8 +96,8 @@ def run_command(arguments: Sequence[str], nouns: Nouns) -> int:
         strange = next((a for a in arguments if not a.isprintable()), "")
         return report(
             ConfigError(
-                f"{strange!r} is not UTF-8" if strange else "what was given is not UTF-8",
-                hint="Save the script that holds this command as UTF-8; LC_ALL is to name UTF-8 too.",
+                f"{strange!r} is not UTF-8" if strange else "the input is not UTF-8",
+                hint="Save the script that contains this command as UTF-8, and set LC_ALL to a UTF-8 locale.",
             )
         )
     except KeyboardInterrupt:

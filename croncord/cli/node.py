@@ -12,64 +12,75 @@ from croncord.cli.output import Column, say, say_facts, say_json, say_table, sta
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.cli.wire import path_of
 
-_DOES = {"leader": "leads", "follower": "follows", "observer": "observes", "worker": "works"}
+_ROLES = ("leader", "follower", "observer", "worker")
 _STATES = ("up", "down", "draining", "joining")
 _LEVELS = ("debug", "info", "warning", "error", "default")
-_FORCE = "also when it has runs in hand: they are lost, or launched elsewhere as their jobs say"
+_FORCE = (
+    "remove the node even if it has active runs; "
+    "depending on the job, they are marked lost or restarted on another node"
+)
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `node` and its verbs."""
-    verbs = add_noun(nouns, "node", "show, drain and remove machines")
+    verbs = add_noun(nouns, "node", "list, drain and remove nodes")
     listing = add_verb(
         verbs,
         "list",
         connected(list_nodes),
-        "list machines",
+        "list nodes",
         example="croncord node list\ncroncord node list web --label rack=a --state down",
     )
     listing.add_argument(
-        "q", nargs="*", default=(), metavar="WORD", help="part of the name, a label or the version"
+        "q", nargs="*", default=(), metavar="WORD", help="search in name, labels and version"
     )
-    listing.add_argument("--state", choices=_STATES, help=", ".join(_STATES))
-    listing.add_argument("--role", choices=_DOES, help=", ".join(_DOES))
-    listing.add_argument("--version", metavar="VERSION", help="the release that it runs")
+    listing.add_argument("--state", choices=_STATES, help="only nodes in this state")
+    listing.add_argument("--role", choices=_ROLES, help="only nodes with this role")
+    listing.add_argument(
+        "--version", metavar="VERSION", help="only nodes that run this CronCord version"
+    )
     add_label_option(listing)
     show = add_verb(
-        verbs, "show", connected(show_node), "show one machine", example="croncord node show node-2"
+        verbs,
+        "show",
+        connected(show_node),
+        "show the details of a node",
+        example="croncord node show node-2",
     )
-    show.add_argument("node", metavar="NAME")
+    show.add_argument("node", metavar="NAME", help="node name")
     add_drain(verbs)
     remove = add_verb(
         verbs,
         "remove",
         connected(remove_node),
-        "take a machine out of the cluster for good, also one that is dead",
+        "permanently remove a node from the cluster, even if it is down",
         example="croncord node remove node-2",
     )
-    remove.add_argument("node", metavar="NAME")
+    remove.add_argument("node", metavar="NAME", help="node name")
     remove.add_argument("--force", action="store_true", help=_FORCE)
     level = add_verb(
         verbs,
         "log-level",
         connected(set_log_level),
-        "have a machine say more or less about itself, without a restart",
+        "change the level of a node's daemon log without a restart",
         example="croncord node log-level debug --node node-2 --for 15m",
     )
     level.add_argument("level", metavar="LEVEL", choices=_LEVELS, help=", ".join(_LEVELS))
-    level.add_argument("--node", metavar="NAME", help="default: the one that answers")
+    level.add_argument(
+        "--node", metavar="NAME", help="node name; default: the node that you connect to"
+    )
     level.add_argument(
         "--for",
         dest="for_seconds",
         type=duration,
         metavar="DURATION",
-        help="then as before; default: until `croncord node log-level default`",
+        help="revert after this time; default: until `croncord node log-level default`",
     )
     leave = add_verb(
         verbs,
         "leave",
         connected(leave_cluster),
-        "take the node that answers out of the cluster",
+        "remove the node that you connect to from the cluster",
         example="croncord node leave --url http://127.0.0.1:8470",
     )
     leave.add_argument("--force", action="store_true", help=_FORCE)
@@ -84,7 +95,7 @@ async def list_nodes(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(nodes)
     else:
-        say_nodes(nodes, "No machine matches." if wanted else "There are no machines yet.")
+        say_nodes(nodes, "No nodes match." if wanted else "There are no nodes yet.")
 
 
 def say_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
@@ -98,8 +109,8 @@ def say_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
         Column("CPU", lambda n: _number(n.get("cpu_percent"), "%"), align="right"),
         Column("MEMORY", lambda n: _share(n.get("memory")), align="right"),
         Column("DISK", lambda n: _share(n.get("disk")), align="right"),
-        Column("CLOCK", lambda n: _offset(n.get("clock_offset_ms")), align="right"),
-        Column("SEEN", lambda n: words.relative(n.get("last_seen"), now)),
+        Column("CLOCK OFFSET", lambda n: _offset(n.get("clock_offset_ms")), align="right"),
+        Column("LAST SEEN", lambda n: words.relative(n.get("last_seen"), now)),
         Column("HTTP", lambda n: words.cell(n.get("http"))),
         Column("LABELS", lambda n: words.cell(n.get("labels"))),
     ]
@@ -116,7 +127,7 @@ async def show_node(client: Client, args: argparse.Namespace) -> None:
         return
     now = datetime.now(UTC)
     state = str(node["state"])
-    say(f"{words.cell(node['name'])} is {state} and {_DOES.get(node['role'], node['role'])}.")
+    say(f"{words.cell(node['name'])} is {state} (role: {words.cell(node['role'])}).")
     say_facts(
         [
             ("last seen", words.absolute(node.get("last_seen"), now)),
@@ -124,15 +135,15 @@ async def show_node(client: Client, args: argparse.Namespace) -> None:
             ("raft", words.cell(node.get("raft"))),
             ("labels", words.cell(node.get("labels"))),
             ("version", words.cell(node.get("version"))),
-            ("runs now", _number(node.get("running_runs"))),
+            ("running runs", _number(node.get("running_runs"))),
             ("CPU", _number(node.get("cpu_percent"), " %")),
             ("memory", _used(node.get("memory"))),
             ("disk", _used(node.get("disk"))),
-            ("clock", _offset(node.get("clock_offset_ms"), " from the cluster's time")),
+            ("clock offset", _offset(node.get("clock_offset_ms"), " from cluster time")),
             ("applied index", _number(node.get("applied_index"))),
             ("CPU limits", _cpu_limits(node)),
             ("log level", _log_level(node, now)),
-            ("certificate until", words.absolute(node.get("certificate_expires_at"), now)),
+            ("certificate expires", words.absolute(node.get("certificate_expires_at"), now)),
         ]
     )
 
@@ -147,7 +158,7 @@ async def set_log_level(client: Client, args: argparse.Namespace) -> None:
         return
     now = datetime.now(UTC)
     until = node["log_level_until"]
-    level = node["log_level"] or "what its settings say"
+    level = node["log_level"] or "back to its configured value"
     end = f" until {words.absolute(until, now)}" if until else ""
     say(f"The log level of {words.cell(name)} is {level}{end}.")
 
@@ -163,7 +174,7 @@ async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json({"name": name, "state": "left"})
     else:
-        say(f"{words.cell(name)} has left the cluster; its process ends.")
+        say(f"{words.cell(name)} has left the cluster; its process will exit.")
 
 
 async def _remove(client: Client, name: str, *, force: bool) -> None:
@@ -176,7 +187,9 @@ async def remove_node(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json({"name": args.node, "state": "left"})
     else:
-        say(f"{words.cell(args.node)} is no longer a member; its disk will not be taken back.")
+        say(
+            f"{words.cell(args.node)} was removed from the cluster. It cannot rejoin with its old data directory."
+        )
 
 
 def _number(value: float | None, unit: str = "") -> str:
@@ -199,7 +212,9 @@ def _log_level(node: dict[str, Any], now: datetime) -> str:
 def _cpu_limits(node: dict[str, Any]) -> str:
     if node.get("holds_cpu") is None:
         return "-"
-    return "held" if node["holds_cpu"] else f"not held: {words.cell(node.get('groups_lack'))}"
+    return (
+        "enforced" if node["holds_cpu"] else f"not enforced: {words.cell(node.get('groups_lack'))}"
+    )
 
 
 def _share(usage: dict[str, Any] | None) -> str:

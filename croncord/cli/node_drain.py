@@ -18,8 +18,8 @@ from croncord.errors import FieldError, Invalid, NotFound
 from croncord.typed_text import pairs_in, pairs_text
 
 _DOES: Final = {
-    "drain": ("no new runs", "; what runs there goes on"),
-    "undrain": ("runs again", ""),
+    "drain": "Draining {}: no new runs start there, and runs in progress continue.",
+    "undrain": "Undrained {}: new runs can start there again.",
 }
 _PAUSE_SECONDS: Final = 1.0
 
@@ -38,23 +38,23 @@ def add_drain(verbs: Verbs[Any]) -> None:
         verbs,
         "drain",
         connected(change_draining),
-        "give a machine, or all with a label, no new runs",
+        "stop starting new runs on a node, or on all nodes with a label",
         example=(
             "croncord node drain node-2\ncroncord node drain --label rack=a --wait && reboot-rack a"
         ),
     )
     drain.add_argument(
-        "--wait", action="store_true", help="return when nothing runs there any more"
+        "--wait", action="store_true", help="wait until the drained nodes have no active runs"
     )
     undrain = add_verb(
         verbs,
         "undrain",
         connected(change_draining),
-        "give drained machines runs again",
+        "let drained nodes accept new runs again",
         example="croncord node undrain node-2\ncroncord node undrain --label rack=a",
     )
     for verb in (drain, undrain):
-        verb.add_argument("node", metavar="NAME", nargs="?")
+        verb.add_argument("node", metavar="NAME", nargs="?", help="node name")
         add_label_option(verb)
 
 
@@ -65,7 +65,7 @@ def add_label_option(verb: argparse.ArgumentParser) -> None:
         type=option_type(_label),
         action="append",
         metavar="KEY=VALUE",
-        help="machines with this label; repeatable: then all must fit",
+        help="select nodes with this label; repeatable, and all labels must match",
     )
 
 
@@ -77,13 +77,13 @@ def labels_asked_for(args: argparse.Namespace) -> str:
 async def change_draining(client: Client, args: argparse.Namespace) -> None:
     """Drain or undrain what was named, and wait if that is wanted."""
     if (args.node is None) == (args.label is None):
-        raise Invalid([FieldError("node", "give a name or --label, and not both")])
+        raise Invalid([FieldError("node", "specify either a node name or --label")])
     if args.label is not None:
         await _change_labelled(client, args)
         return
     node = await client.post(path_of("nodes", args.node, args.verb), repeatable=True)
     if not args.json:
-        say(f"{words.cell(args.node)} gets {''.join(_DOES[args.verb])}.")
+        say(_DOES[args.verb].format(words.cell(args.node)))
     if args.verb == "drain" and args.wait:
         await _wait_until_idle(client, {args.node})
     if args.json:
@@ -95,7 +95,7 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
     found = (await client.get(path_of("nodes"), {"label": labels}))["items"]
     if not found:
         raise NotFound(
-            f"no machine has the label {labels}", hint="`croncord node list` shows the labels."
+            f"no node has the label {labels}", hint="Run `croncord node list` to see the labels."
         )
     is_drain = args.verb == "drain"
     others = [node for node in found if node["draining"] != is_drain]
@@ -105,14 +105,14 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
             await client.post(path_of("nodes", node["name"], args.verb), repeatable=True)
     names = {node["name"] for node in found}
     if not args.json:
-        gets, more = _DOES[args.verb]
-        verb = "gets" if len(found) == 1 else "get"
-        machines = words.plural(len(found), "machine")
-        say(f"{machines} with {words.printable(labels)} {verb} {gets}{more}.")
+        machines = words.plural(len(found), "node")
+        say(_DOES[args.verb].format(f"{machines} with {words.printable(labels)}"))
     if is_drain:
         before = [node for node in found if node["draining"]]
         if before:
-            note(f"Drained before; undrain gives runs to these too: {_named(before)}.")
+            note(
+                f"Already draining: {_named(before)}. Undraining this label will undrain these nodes too."
+            )
         await _warn_of_lost_majority(client, names)
         if args.wait:
             await _wait_until_idle(client, names)
@@ -130,8 +130,8 @@ async def _warn_of_lost_majority(client: Client, names: set[str]) -> None:
     left = sum(node["name"] not in names and node["state"] != "down" for node in voters)
     if here and left <= len(voters) // 2:
         note(
-            "While all of them are off nothing starts anywhere: they have "
-            f"{here} of {words.plural(len(voters), 'vote')}."
+            f"These nodes include {here} of {words.plural(len(voters), 'voter')}. "
+            "If they are all down at once, the cluster loses its quorum and no runs start on any node."
         )
 
 
@@ -153,7 +153,7 @@ async def _wait_until_idle(client: Client, names: set[str]) -> None:
                     told = True
                 progress.tell(1 - len(busy) / len(names), text)
             await asyncio.sleep(_PAUSE_SECONDS)
-    note("Nothing runs there any more.")
+    note("Drain complete: no active runs remain.")
 
 
 def _in_hand(node: dict[str, Any]) -> int:

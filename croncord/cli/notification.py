@@ -21,18 +21,28 @@ _STATES = ("pending", "delivered", "dropped")
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `notification` and its verbs."""
-    verbs = add_noun(nouns, "notification", "who is told what about jobs and the cluster")
+    verbs = add_noun(
+        nouns,
+        "notification",
+        "manage alerts and notification channels (email, chat, on-call, webhook)",
+    )
     listed = add_verb(
         verbs,
         "list",
         connected(list_notifications),
-        "list what was told to whom, newest first, and what waits",
+        "show the delivery history, including pending notifications, newest first",
         example="croncord notification list --job nightly-backup\n"
         "croncord notification list --state pending --json",
     )
-    listed.add_argument("--job", metavar="NAME", help="only about this job")
-    listed.add_argument("--state", choices=_STATES, help="only in this state")
-    listed.add_argument("--limit", type=at_least_one, default=50, metavar="N")
+    listed.add_argument("--job", metavar="NAME", help="only notifications about this job")
+    listed.add_argument("--state", choices=_STATES, help="only notifications in this state")
+    listed.add_argument(
+        "--limit",
+        type=at_least_one,
+        default=50,
+        metavar="N",
+        help="maximum number of notifications; default: 50",
+    )
     _add_channels(verbs)
     add_settings(verbs)
 
@@ -42,37 +52,39 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         verbs,
         "channels",
         connected(list_channels),
-        "list the channels that notices go to",
+        "list notification channels",
         example="croncord notification channels",
     )
     put = add_verb(
         verbs,
         "set-channel",
         connected(set_channel),
-        "make a channel or replace it; its address and key are asked for, or read from files",
+        "create or replace a channel; prompts for its URL and key, or reads them from files",
         example=(
             "croncord notification set-channel ops-chat slack\n"
             "croncord notification set-channel oncall pagerduty --key-file pagerduty.key\n"
             "croncord notification set-channel ops-mail email --to ops@example.com"
         ),
     )
-    put.add_argument("name", metavar="NAME")
-    put.add_argument("kind", choices=get_args(ChannelKind))
-    put.add_argument("--file", metavar="FILE|-", help="read the address there")
+    put.add_argument("name", metavar="NAME", help="channel name")
+    put.add_argument("kind", choices=get_args(ChannelKind), help="channel type")
+    put.add_argument("--file", metavar="FILE|-", help="read the URL from this file")
     put.add_argument(
         "--address",
         default="",
         metavar="URL",
-        help="the address, where it is no secret: of your own server",
+        help="the URL, if it is not secret, such as that of a self-hosted server",
     )
     put.add_argument(
         "--key-file",
         metavar="FILE|-",
-        help="read the key of pagerduty, opsgenie, telegram or ntfy there",
+        help="pagerduty, opsgenie, telegram and ntfy: read the key from this file",
     )
-    put.add_argument("--chat", default="", metavar="ID", help="of telegram: the id of the chat")
+    put.add_argument("--chat", default="", metavar="ID", help="telegram: the chat ID")
     put.add_argument(
-        "--body-file", metavar="FILE|-", help="of webhook: JSON to send instead of the usual one"
+        "--body-file",
+        metavar="FILE|-",
+        help="webhook: file with a custom JSON body to send instead of the default payload",
     )
     put.add_argument(
         "--to",
@@ -80,28 +92,31 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         type=entries,
         default=[],
         metavar="ADDRESS",
-        help="of email; repeatable",
+        help="email: recipient address; repeatable",
     )
     put.add_argument(
-        "--command", default="", metavar="NAME", help="of command: as --notify-command names it"
+        "--command",
+        default="",
+        metavar="NAME",
+        help="command: a name defined with `serve --notify-command`",
     )
     delete = add_verb(
         verbs,
         "delete-channel",
         connected(delete_channel),
-        "delete a channel that nobody names",
+        "delete a channel that is not in use",
         example="croncord notification delete-channel ops-chat",
         prints_data=False,
     )
-    delete.add_argument("name", metavar="NAME")
+    delete.add_argument("name", metavar="NAME", help="channel name")
     test = add_verb(
         verbs,
         "test",
         connected(test_channel),
-        "send a notice to a channel to see whether it arrives",
+        "send a test notification to a channel",
         example="croncord notification test ops-chat",
     )
-    test.add_argument("name", metavar="NAME")
+    test.add_argument("name", metavar="NAME", help="channel name")
 
 
 async def list_notifications(client: Client, args: argparse.Namespace) -> None:
@@ -113,14 +128,14 @@ async def list_notifications(client: Client, args: argparse.Namespace) -> None:
         return
     now = datetime.now(UTC)
     columns = [
-        Column("WHEN", lambda n: words.relative(n["created_at"], now)),
-        Column("WHAT", lambda n: words.cell(n["text"])),
-        Column("TO", lambda n: words.cell(n["channel"])),
+        Column("CREATED", lambda n: words.relative(n["created_at"], now)),
+        Column("MESSAGE", lambda n: words.cell(n["text"])),
+        Column("CHANNEL", lambda n: words.cell(n["channel"])),
         Column("STATE", lambda n: n["state"]),
-        Column("TRIES", lambda n: str(n["tries"]), align="right"),
-        Column("LAST ANSWER", lambda n: words.cell(_last_answer(n)) or "-"),
+        Column("ATTEMPTS", lambda n: str(n["tries"]), align="right"),
+        Column("LAST RESPONSE", lambda n: words.cell(_last_answer(n)) or "-"),
     ]
-    say_table(columns, answer["items"], "Nothing was told.")
+    say_table(columns, answer["items"], "No notifications found.")
 
 
 def _last_answer(notification: dict[str, Any]) -> str:
@@ -128,7 +143,7 @@ def _last_answer(notification: dict[str, Any]) -> str:
     error = attempts[-1]["error"] if attempts else ""
     if notification["detail"] and not (error and notification["state"] == "pending"):
         return str(notification["detail"])
-    return str(error or attempts[-1].get("answer") or "taken") if attempts else ""
+    return str(error or attempts[-1].get("answer") or "accepted") if attempts else ""
 
 
 async def list_channels(client: Client, args: argparse.Namespace) -> None:
@@ -139,8 +154,8 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
         return
     columns = [
         Column("NAME", lambda c: words.cell(c["name"])),
-        Column("KIND", lambda c: c["kind"]),
-        Column("LEADS TO", lambda c: words.cell(c["shown"])),
+        Column("TYPE", lambda c: c["kind"]),
+        Column("DESTINATION", lambda c: words.cell(c["shown"])),
         Column("DEFAULT", lambda c: "yes" if c["is_default"] else "-"),
         Column("USED BY", lambda c: words.cell(", ".join(c["jobs"])) or "-"),
         Column("READABLE", lambda c: "yes" if c["is_readable"] else "no, set it again"),
@@ -152,10 +167,10 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
     """Make a channel or replace it."""
     kind = KINDS[args.kind]
     if args.file and "url" not in (*kind.needs, *kind.takes):
-        raise Invalid([FieldError("file", f"is not for a channel of kind {args.kind}")])
+        raise Invalid([FieldError("file", f"is not supported for {args.kind} channels")])
     url = args.address
     if args.file or ("url" in kind.needs and not url):
-        url = read_value(args.file, "Address: ").strip()
+        url = read_value(args.file, "URL: ").strip()
     key = ""
     if args.key_file or "key" in kind.needs:
         key = read_value(args.key_file, "Key: ").strip()
@@ -174,7 +189,9 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(channel)
         return
-    say(f"The channel {words.cell(channel['name'])} leads to {words.cell(channel['shown'])}.")
+    say(
+        f"Saved channel {words.cell(channel['name'])}. Destination: {words.cell(channel['shown'])}."
+    )
     if channel.get("hint"):
         say(f"Hint: {words.cell(channel['hint'])}.")
 
@@ -182,7 +199,7 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
 async def delete_channel(client: Client, args: argparse.Namespace) -> None:
     """Delete a channel."""
     await client.delete(path_of("notifications", "channels", args.name))
-    say(f"Deleted the channel {words.cell(args.name)}.")
+    say(f"Deleted channel {words.cell(args.name)}.")
 
 
 async def test_channel(client: Client, args: argparse.Namespace) -> None:
@@ -192,11 +209,13 @@ async def test_channel(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(made)
     elif not attempts:
-        say(f"A test is on its way to {name}; see croncord notification list.")
+        say(f"Queued a test notification for {name}. See `croncord notification list`.")
     elif error := attempts[-1]["error"]:
         raise CronCordError(
-            f"{name} did not take the test: {words.cell(error)}",
-            hint="It is tried again; see croncord notification list.",
+            f"the test notification to {name} failed: {words.cell(error)}",
+            hint="Delivery will be retried. See `croncord notification list`.",
         )
     else:
-        say(f"{name} took the test: {words.cell(attempts[-1].get('answer') or 'no answer')}")
+        say(
+            f"Delivered the test notification to {name}. Response: {words.cell(attempts[-1].get('answer') or 'empty')}"
+        )

@@ -23,7 +23,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         verbs,
         "settings",
         connected(settings),
-        "show the cluster's own settings for notifications, or change what is given",
+        "show or change cluster-wide alert settings: default channels, routing, email, heartbeat",
         example=(
             "croncord notification settings\n"
             "croncord notification settings --channel ops-chat --on failure --on recovery\n"
@@ -36,7 +36,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         "--on",
         action="append",
         choices=JOB_KINDS,
-        help="what jobs tell that do not say it; repeatable",
+        help="events that send a notification, for jobs that do not set their own; repeatable",
     )
     verb.add_argument(
         "--channel",
@@ -44,8 +44,8 @@ def add_settings(verbs: Verbs[Any]) -> None:
         type=entries,
         dest="channels",
         metavar="NAME",
-        help="who is told of jobs that name nobody, and of the cluster itself; repeatable; "
-        "none: nobody",
+        help="default channel for cluster alerts and for jobs without their own channels; repeatable; "
+        "use none to clear the list",
     )
     verb.add_argument(
         "--route",
@@ -53,24 +53,32 @@ def add_settings(verbs: Verbs[Any]) -> None:
         type=entries,
         dest="routes",
         metavar="JOBS=NAME",
-        help="who is told of the jobs with a tag, tag:db=dba-chat, or whose name begins so, "
-        "etl-=etl-chat; repeatable; these replace the present ones; none: nobody",
+        help="route notifications to a channel by job tag (tag:db=dba-chat) or job name prefix "
+        "(etl-=etl-chat); repeatable; replaces all existing routes; use none to remove them",
     )
     verb.add_argument(
         "--report-to",
         action="extend",
         type=entries,
         metavar="NAME",
-        help="mail channels that get a report each week; repeatable; none: no report",
+        help="email channel that receives the weekly report; repeatable; use none to disable the report",
     )
-    verb.add_argument("--report-day", choices=WEEKDAYS)
-    verb.add_argument("--report-hour", type=int, choices=range(24), metavar="HOUR", help="0 to 23")
-    verb.add_argument("--report-timezone", metavar="ZONE")
+    verb.add_argument(
+        "--report-day", choices=WEEKDAYS, help="day on which the weekly report is sent"
+    )
+    verb.add_argument(
+        "--report-hour",
+        type=int,
+        choices=range(24),
+        metavar="HOUR",
+        help="hour of the weekly report, 0 to 23",
+    )
+    verb.add_argument("--report-timezone", metavar="ZONE", help="time zone of the weekly report")
     verb.add_argument(
         "--quorum-alarm",
         dest="no_quorum",
         action=argparse.BooleanOptionalAction,
-        help="whether a node that sees no majority tells these channels",
+        help="alert the default channels when a node detects a loss of quorum",
     )
     verb.add_argument(  # as release 0.1.0 has it
         *("--no-quorum", "--no-no-quorum"),
@@ -79,18 +87,31 @@ def add_settings(verbs: Verbs[Any]) -> None:
         default=None,
         help=argparse.SUPPRESS,
     )
-    verb.add_argument("--link", metavar="URL", help="where people reach the cluster")
-    verb.add_argument("--smtp-host", metavar="HOST")
-    verb.add_argument("--smtp-port", type=at_least_one, metavar="PORT")
-    verb.add_argument("--smtp-security", choices=_SECURITY)
-    verb.add_argument("--smtp-sender", metavar="ADDRESS")
-    verb.add_argument("--smtp-username", metavar="NAME")
-    verb.add_argument("--smtp-password-file", metavar="FILE|-", help="read the password there")
     verb.add_argument(
-        "--heartbeat-file", metavar="FILE|-", help="read the address that the leader calls there"
+        "--link", metavar="URL", help="base URL of the web UI, for links in notifications"
     )
-    verb.add_argument("--heartbeat-every", type=duration, metavar="DURATION")
-    verb.add_argument("--no-heartbeat", action="store_true", help="call nobody")
+    verb.add_argument("--smtp-host", metavar="HOST", help="SMTP server for email channels")
+    verb.add_argument("--smtp-port", type=at_least_one, metavar="PORT", help="SMTP port")
+    verb.add_argument(
+        "--smtp-security", choices=_SECURITY, help="encryption of the SMTP connection"
+    )
+    verb.add_argument("--smtp-sender", metavar="ADDRESS", help="sender (From) address")
+    verb.add_argument("--smtp-username", metavar="NAME", help="SMTP username")
+    verb.add_argument(
+        "--smtp-password-file", metavar="FILE|-", help="read the SMTP password from this file"
+    )
+    verb.add_argument(
+        "--heartbeat-file",
+        metavar="FILE|-",
+        help="read the cluster heartbeat URL from this file; the leader pings it as a dead man's switch",
+    )
+    verb.add_argument(
+        "--heartbeat-every",
+        type=duration,
+        metavar="DURATION",
+        help="interval between cluster heartbeat pings",
+    )
+    verb.add_argument("--no-heartbeat", action="store_true", help="disable the cluster heartbeat")
 
 
 async def settings(client: Client, args: argparse.Namespace) -> None:
@@ -192,12 +213,12 @@ def _rows(shown: dict[str, Any]) -> list[tuple[str, str]]:
     if heartbeat["shown"]:
         beat = f"{heartbeat['shown']} every {words.span(heartbeat['every_seconds'])}"
     return [
-        ("told", words.cell(", ".join(shown["on"])) or "nothing"),
-        ("channels", words.cell(", ".join(shown["channels"])) or "none"),
+        ("default events", words.cell(", ".join(shown["on"])) or "none"),
+        ("default channels", words.cell(", ".join(shown["channels"])) or "none"),
         ("routes", words.cell(", ".join(route_entries(shown.get("routes", []))) or "none")),
         ("weekly report", words.cell(_report(shown.get("report", {})) or "none")),
-        ("loss of quorum", "told" if shown["no_quorum"] else "not told"),
-        ("mail by", words.cell(mail)),
-        ("heartbeat", words.cell(beat)),
-        ("links to", words.cell(shown["url"]) or "-"),
+        ("quorum loss alert", "on" if shown["no_quorum"] else "off"),
+        ("SMTP server", words.cell(mail)),
+        ("cluster heartbeat", words.cell(beat)),
+        ("base URL for links", words.cell(shown["url"]) or "-"),
     ]

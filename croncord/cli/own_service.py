@@ -9,7 +9,7 @@ from croncord.domain.health import HealthCheck
 _UNIT: Final = "croncord.service"
 _WAIT_SECONDS: Final = 5
 _SAID: Final = re.compile(r"^error: (?P<message>.+)(?:\nhint: (?P<hint>.+))?", re.MULTILINE)
-_LOG: Final = f"journalctl -u {_UNIT.removesuffix('.service')} -n 20 has more"
+_LOG: Final = f"For details, run: journalctl -u {_UNIT.removesuffix('.service')} -n 20"
 
 
 def own_service() -> HealthCheck | None:
@@ -21,7 +21,7 @@ def own_service() -> HealthCheck | None:
     if facts.get("LoadState") != "loaded" or facts.get("ActiveState") == "active":
         return None
     if facts.get("Result") == "success" and facts.get("ActiveState") == "inactive":
-        advice = "Start it, now and after each boot: systemctl enable --now croncord"
+        advice = "Start the service and enable it at boot: systemctl enable --now croncord"
         return HealthCheck("service", "bad", f"{_UNIT} is stopped", advice)
     start = facts.get("InvocationID", "")
     its_log = (f"_SYSTEMD_INVOCATION_ID={start}", "+", f"INVOCATION_ID={start}")
@@ -31,8 +31,8 @@ def own_service() -> HealthCheck | None:
     else:
         errors = _asked("journalctl", "--output=cat", "--priority=err", "--lines=50", *its_log)
         first = next(iter(errors.strip().splitlines()), "")  # the others follow from it
-        message, hint = first or f"it ended with {facts.get('Result')}", _LOG
-    return HealthCheck("service", "bad", f"{_UNIT} does not start: {message}", hint)
+        message, hint = first or f"systemd reports the result {facts.get('Result')}", _LOG
+    return HealthCheck("service", "bad", f"{_UNIT} failed to start: {message}", hint)
 
 
 def _asked(*command: str) -> str:

@@ -42,7 +42,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """End with exit status 2: what is wrong, and the nearest thing that exists."""
-        hint = self._nearest(message) or f"`{self.prog} --help` explains the arguments."
+        hint = self._nearest(message) or f"Run `{self.prog} --help` for usage."
         for old in self._old_names():  # argparse lists them last, after "choose from"
             message = re.sub(rf"(\(choose from .*), '?{old}'?(?=[,)])", r"\1", message)
         self.exit(2, f"error: {message}\nhint: {hint}\n")
@@ -130,7 +130,7 @@ def add_verb(
     verb.set_defaults(handler=handler)
     add_connection_options(verb, default=argparse.SUPPRESS)
     if prints_data:
-        verb.add_argument("--json", action="store_true", help="print JSON, for programs")
+        verb.add_argument("--json", action="store_true", help="print the result as JSON")
     return verb
 
 
@@ -141,21 +141,21 @@ def add_connection_options(parser: argparse.ArgumentParser, default: Any = None)
         "--url",
         metavar="URL[,URL…]",
         default=default,
-        help=f"nodes to try in turn; default: $CRONCORD_URL, else "
-        f"that of a node on this machine, else {DEFAULT_URL}",
+        help=f"URLs of nodes, tried in order; default: $CRONCORD_URL, then "
+        f"the URL of the local node, then {DEFAULT_URL}",
     )
     group.add_argument(
         "--token",
         default=default,
-        help="API token; default: $CRONCORD_TOKEN, the file $CRONCORD_TOKEN_FILE, "
-        "or the admin token of a node on this machine",
+        help="API token; default: $CRONCORD_TOKEN, then the file in $CRONCORD_TOKEN_FILE, "
+        "then the admin token of the local node",
     )
     group.add_argument(
         "--ca",
         metavar="FILE",
         default=default,
-        help="certificates of the authority to trust, and no other; default: $CRONCORD_CA_FILE, "
-        "else the system's and that of a node on this machine",
+        help="trust only the CA certificates in this file; default: $CRONCORD_CA_FILE, "
+        "then the system CAs plus the CA of the local node",
     )
 
 
@@ -193,14 +193,14 @@ def moment(text: str) -> str:
 def at_least_one(text: str) -> int:
     """Read a whole number from 1 on."""
     if not (text.isascii() and text.isdecimal()) or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from 1 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return int(text)
 
 
 def whole_number(text: str) -> int:
     """Read a whole number from 0 on."""
     if not (text.isascii() and text.isdecimal()):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from 0 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative integer")
     return int(text)
 
 

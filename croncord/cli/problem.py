@@ -32,7 +32,7 @@ def error_of(status: int, body: bytes, url: str) -> CronCordError:
     if status == errors.NoLeader.status and problem.get("title") == errors.NoLeader.title:
         return errors.NoLeader(detail, hint=hint)
     if status == errors.Unauthenticated.status:
-        hint = hint or "Give a token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
+        hint = hint or "Pass an API token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
     return _BY_STATUS.get(status, CronCordError)(detail, hint=hint)
 
 
@@ -58,10 +58,10 @@ def _foreign(status: int, url: str) -> CronCordError:
     """Explain an answer that no CronCord node gives."""
     if status in _BY_STATUS:
         return _BY_STATUS[status](
-            f"{url} answered with status {status} and no explanation",
-            hint="Is something between you and the node, such as a proxy?",
+            f"{url} responded with status {status} and no error details",
+            hint="Check whether a proxy or load balancer in front of the node sent this response.",
         )
     return errors.ConfigError(
-        f"{url} answered with status {status}, and not as a CronCord node does",
-        hint="Check --url: another program may listen there.",
+        f"{url} responded with status {status} and does not appear to be a CronCord node",
+        hint="Check --url: another program may be listening on that port.",
     )

@@ -12,7 +12,7 @@ from croncord.errors import FieldError, Invalid
 
 def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
     """Add `--role`, `--tag` and what limits their jobs; `otherwise` holds without a role."""
-    verb.add_argument("--role", choices=get_args(Role), help=f"what they may; default: {otherwise}")
+    verb.add_argument("--role", choices=get_args(Role), help=f"role to grant; default: {otherwise}")
     verb.add_argument(
         "--tag",
         action="extend",
@@ -20,7 +20,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         default=[],
         metavar="TAG",
         dest="tags",
-        help="only for jobs with this tag; may be repeated, any of them will do",
+        help="limit the role to jobs with this tag; repeatable, and a job needs only one of the tags",
     )
     verb.add_argument(
         "--run-as",
@@ -28,7 +28,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         type=entries,
         default=[],
         metavar="USER",
-        help="with --tag: an operator's jobs run as this user of the machines; may be repeated",
+        help="with --tag: the operator's jobs may run only as this OS user; repeatable",
     )
     verb.add_argument(
         "--run-on",
@@ -36,7 +36,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         type=entries,
         default=[],
         metavar="LABEL=VALUE",
-        help="with --tag: an operator's jobs run on nodes with this label; may be repeated",
+        help="with --tag: the operator's jobs may run only on nodes with this label; repeatable",
     )
 
 
@@ -50,9 +50,7 @@ def reach_fields(args: argparse.Namespace, otherwise: str = "viewer") -> dict[st
     if args.tags:
         return {"grants": [{"role": args.role or otherwise, "tags": args.tags, **limits}]}
     if limits:
-        raise Invalid(
-            [FieldError("", "--run-as and --run-on limit the jobs of a --tag: give it too")]
-        )
+        raise Invalid([FieldError("", "--run-as and --run-on require --tag")])
     return {"role": args.role} if args.role else {}
 
 

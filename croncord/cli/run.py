@@ -33,12 +33,14 @@ _SHOWN = 30
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `run` and its verbs."""
-    verbs = add_noun(nouns, "run", "show and end runs, read their output")
+    verbs = add_noun(
+        nouns, "run", "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals"
+    )
     listing = add_verb(
         verbs,
         "list",
         connected(list_runs),
-        "list runs, the newest first",
+        "list runs, newest first",
         example="croncord run list --job backup --state failed --since 2026-11-01",
     )
     listing.add_argument("--job", metavar="NAME", help="only runs of this job")
@@ -47,25 +49,25 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "show",
         connected(show_run),
-        "show one run",
+        "show the details of a run",
         example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c",
     )
-    show.add_argument("run", metavar="RUN")
+    show.add_argument("run", metavar="RUN", help="run ID")
     kill = add_verb(
         verbs,
         "kill",
         connected(kill_run),
-        "end a run with everything it started",
+        "kill a running run and all its processes, or cancel a queued run",
         example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait",
     )
-    kill.add_argument("run", metavar="RUN")
+    kill.add_argument("run", metavar="RUN", help="run ID")
     kill.add_argument(
         "--grace",
         metavar="SECONDS",
         type=duration,
-        help="time between TERM and KILL; default: what the job says",
+        help="time between SIGTERM and SIGKILL; default: the job's grace period",
     )
-    kill.add_argument("--wait", action="store_true", help="return when the run has ended")
+    kill.add_argument("--wait", action="store_true", help="wait until the run has finished")
     add_verbs_approval(verbs)
     add_verbs_flow(verbs)
     add_verb_log(verbs)
@@ -75,23 +77,39 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 def add_run_filters(parser: argparse.ArgumentParser) -> None:
     """Add the options that choose among runs."""
-    parser.add_argument("--state", choices=[s.value for s in RunState], metavar="STATE")
-    parser.add_argument("--reason", choices=[r.value for r in Reason], metavar="REASON")
-    parser.add_argument("--node", metavar="NAME")
-    parser.add_argument("--trigger", choices=[t.value for t in Trigger], metavar="TRIGGER")
+    parser.add_argument(
+        "--state",
+        choices=[s.value for s in RunState],
+        metavar="STATE",
+        help="only runs in this state: %(choices)s",
+    )
+    parser.add_argument(
+        "--reason",
+        choices=[r.value for r in Reason],
+        metavar="REASON",
+        help="only runs with this reason: %(choices)s",
+    )
+    parser.add_argument("--node", metavar="NAME", help="only runs on this node")
+    parser.add_argument(
+        "--trigger",
+        choices=[t.value for t in Trigger],
+        metavar="TRIGGER",
+        help="only runs with this trigger: %(choices)s",
+    )
     add_since_and_until(parser)
     parser.add_argument(
         "--skipped",
         choices=("all", "none", "series", "unpaused"),
-        help="skipped ticks: each, none, or long series in one line, as is usual without --json; "
-        "or so without those of paused jobs",
+        help="how to list skipped runs: all lists each one, none hides them, series collapses "
+        "long series into one line, unpaused is like series but hides the runs of paused jobs; "
+        "default: series, or all with --json",
     )
     parser.add_argument(
         "--limit",
         type=at_least_one,
         default=_SHOWN,
         metavar="N",
-        help=f"how many; default {_SHOWN}",
+        help=f"maximum number of runs; default: {_SHOWN}",
     )
 
 
@@ -119,7 +137,7 @@ def _series_row(series: dict[str, Any]) -> dict[str, Any]:
     """Return the line of the table that stands for a series of skipped ticks."""
     more = "over " if series["is_more"] else ""
     return {
-        "id": f"{more}{series['count']} ticks",
+        "id": f"{more}{series['count']} runs",
         "job": series["job"],
         "state": RunState.SKIPPED.value,
         "reason": series["reason"],
@@ -138,10 +156,10 @@ def say_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
         Column("JOB", lambda r: words.cell(r["job"])),
         Column("STATE", lambda r: r["state"], colour=state_colour),
         Column("REASON", lambda r: words.cell(r.get("reason"))),
-        Column("DUE", lambda r: words.relative(r["nominal_time"], now)),
+        Column("SCHEDULED", lambda r: words.relative(r["nominal_time"], now)),
         Column("NODE", lambda r: words.cell(r.get("node"))),
         Column("EXIT", exit_words, align="right"),
-        Column("TOOK", lambda r: words.took(r.get("duration_ms")), align="right"),
+        Column("DURATION", lambda r: words.took(r.get("duration_ms")), align="right"),
     ]
     say_table(columns, runs, "No runs match.")
 
@@ -163,7 +181,7 @@ async def show_run(client: Client, args: argparse.Namespace) -> None:
     say(summary(run))
     say_facts(_facts(run, datetime.now(UTC)))
     if run.get("excerpt"):
-        say("last output:")
+        say("last log lines:")
         for line in str(run["excerpt"]).splitlines():
             say(f"  {words.printable(line)}")
 
@@ -185,8 +203,8 @@ def summary(run: dict[str, Any]) -> str:
 
 
 _RECOVERED = {
-    "quorum": "its node was lost; this is all that a majority of its keepers had on disk",
-    "partial": "its node was lost; this is what could be found, some may be missing",
+    "quorum": "the node was lost; the logs contain everything that a majority of the replicas had on disk",
+    "partial": "the node was lost; the logs may be incomplete",
 }
 
 
@@ -199,27 +217,27 @@ def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
         ("run", run["id"]),
         ("job version", words.cell(run.get("job_version"))),
         ("detail", words.cell(run.get("detail"))),
-        ("unusual", words.cell(run.get("unusual"))),
-        ("waits for", words.cell(run.get("waits_for"))),
-        ("due", words.absolute(run["nominal_time"], now)),
+        ("anomaly", words.cell(run.get("unusual"))),
+        ("waiting for", words.cell(run.get("waits_for"))),
+        ("scheduled", words.absolute(run["nominal_time"], now)),
         ("trigger", words.cell(run.get("trigger"))),
-        ("asked by", words.cell(run.get("by"))),
+        ("requested by", words.cell(run.get("by"))),
         ("approved by", words.cell((run.get("approval") or {}).get("by"))),
         ("attempt", words.cell(run.get("attempt"))),
         ("started", words.absolute(run.get("started_at"), now)),
-        ("late by", words.took(run.get("lateness_ms"))),
+        ("start delay", words.took(run.get("lateness_ms"))),
         ("finished", words.absolute(run.get("finished_at"), now)),
         ("exit", exit_words(run)),
         ("CPU time", _seconds(run.get("cpu_seconds"))),
-        ("memory peak", words.size(run.get("max_rss_bytes"))),
-        ("output", output + (f"; {words.size(cut)} left out" if cut else "")),
-        ("files", _files_words(run.get("files") or {})),
+        ("peak memory", words.size(run.get("max_rss_bytes"))),
+        ("logs", output + (f"; {words.size(cut)} truncated" if cut else "")),
+        ("artifacts", _files_words(run.get("files") or {})),
         ("progress", words.cell(told.get("progress"))),
         ("metrics", words.cell(told.get("metrics"))),
-        ("notices", words.cell(told.get("notices"))),
-        ("passed on", words.cell(told.get("outputs"))),
+        ("annotations", words.cell(told.get("notices"))),
+        ("outputs", words.cell(told.get("outputs"))),
         ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
-        ("kept on", words.cell(log.get("copies"))),
+        ("stored on", words.cell(log.get("copies"))),
         ("kill", _kill_words(run.get("kill"), now)),
     ]
 
@@ -228,7 +246,7 @@ def _files_words(files: dict[str, Any]) -> str:
     if not files.get("count") and not files.get("left_out"):
         return "-"
     text = f"{words.plural(files['count'], 'file')}, {words.size(files['bytes'])}"
-    return text + (f"; {files['left_out']} not kept" if files["left_out"] else "")
+    return text + (f"; {files['left_out']} not stored" if files["left_out"] else "")
 
 
 def _seconds(value: float | None) -> str:
@@ -238,12 +256,12 @@ def _seconds(value: float | None) -> str:
 def _kill_words(kill: dict[str, Any] | None, now: datetime) -> str:
     if not kill:
         return "-"
-    text = f"asked for by {words.cell(kill.get('by'))} {words.relative(kill['requested_at'], now)}"
+    text = f"requested by {words.cell(kill.get('by'))} {words.relative(kill['requested_at'], now)}"
     if kill.get("survivors"):
-        return f"{text}; still alive: process {words.cell(kill['survivors'])}"
+        return f"{text}; still running: process {words.cell(kill['survivors'])}"
     if kill.get("confirmed_at"):
-        return f"{text}; nothing of it is left"
-    return f"{text}; pending: the node has not confirmed it yet"
+        return f"{text}; all processes have exited"
+    return f"{text}; pending: the node has not confirmed the kill yet"
 
 
 async def kill_run(client: Client, args: argparse.Namespace) -> int:
@@ -258,8 +276,8 @@ async def kill_run(client: Client, args: argparse.Namespace) -> int:
     elif args.wait:
         say(summary(run))
     else:
-        say(f"Asked for the end of run {run['id']} of {words.cell(run['job'])}.")
+        say(f"Kill requested for run {run['id']} of {words.cell(run['job'])}.")
     if survivors:
-        note(f"Still alive: process {words.cell(survivors)}.")
+        note(f"Still running: process {words.cell(survivors)}.")
         return 1
     return 0

@@ -17,19 +17,24 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
         verbs,
         "approve",
         connected(approve_run),
-        "let a run start that somebody else asked for",
+        "approve a run that another user requested",
         example="croncord run approve 06kh1v7qbs8n2g5m9k3d0r4c",
     )
-    approve.add_argument("run", metavar="RUN")
+    approve.add_argument("run", metavar="RUN", help="run ID")
     refuse = add_verb(
         verbs,
         "reject",
         connected(refuse_run),
-        "end a run that waits for approval",
+        "reject a run that is waiting for approval",
         example="croncord run reject 06kh1v7qbs8n2g5m9k3d0r4c --note 'not before the release'",
     )
-    refuse.add_argument("run", metavar="RUN")
-    refuse.add_argument("--note", default="", metavar="TEXT", help="why; its row says so")
+    refuse.add_argument("run", metavar="RUN", help="run ID")
+    refuse.add_argument(
+        "--note",
+        default="",
+        metavar="TEXT",
+        help="reason for the rejection, saved in the run record",
+    )
     add_old_name(verbs, "refuse", of="reject")
 
 
@@ -43,11 +48,11 @@ async def refuse_run(client: Client, args: argparse.Namespace) -> None:
     """Refuse a run."""
     body = {"note": args.note}
     run = await client.post(path_of("runs", args.run, "refuse"), body, repeatable=True)
-    _tell(run, "refused", as_json=args.json)
+    _tell(run, "rejected", as_json=args.json)
 
 
 def _tell(run: dict[str, Any], how: str, *, as_json: bool) -> None:
     if as_json:
         say_json(run)
     else:
-        say(f"Run {run['id']} of {words.cell(run['job'])} is {how}.")
+        say(f"Run {run['id']} of {words.cell(run['job'])} was {how}.")

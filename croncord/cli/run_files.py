@@ -26,16 +26,20 @@ def add_verb_files(verbs: Verbs[Any]) -> None:
         verbs,
         "artifacts",
         connected(show_files),
-        "list or download the files that a run left",
+        "list or download the artifacts of a run: the files it wrote to $CRONCORD_FILES",
         example=(
             "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c\n"
             "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c report.pdf --to /tmp"
         ),
     )
-    files.add_argument("run", metavar="RUN")
-    files.add_argument("names", nargs="*", metavar="NAME", help="only these; default: all")
-    files.add_argument("--to", type=Path, metavar="DIR", help="download them into this directory")
-    files.add_argument("--attempt", type=whole_number, metavar="N", help="default: the last one")
+    files.add_argument("run", metavar="RUN", help="run ID")
+    files.add_argument("names", nargs="*", metavar="NAME", help="artifact names; default: all")
+    files.add_argument(
+        "--to", type=Path, metavar="DIR", help="download the artifacts into this directory"
+    )
+    files.add_argument(
+        "--attempt", type=whole_number, metavar="N", help="attempt number; default: the latest"
+    )
     add_old_name(verbs, "files", of="artifacts")
 
 
@@ -46,7 +50,10 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
     missing = set(args.names) - {file["name"] for file in wanted}
     if missing:
         names = ", ".join(map(words.cell, sorted(missing)))
-        raise NotFound(f"the run left no {names}", hint="Leave out the names to see what it left.")
+        raise NotFound(
+            f"artifact not found: {names}",
+            hint="Run the command without names to list the run's artifacts.",
+        )
     if args.to is not None:
         for file in wanted:
             await _download(client, args, file)
@@ -58,11 +65,11 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
             Column("NAME", lambda file: words.cell(file["name"])),
             Column("SIZE", lambda file: words.size(file["size"]), align="right"),
         ]
-        say_table(columns, wanted, "It left no files.")
+        say_table(columns, wanted, "The run has no artifacts.")
     else:
-        say(f"{words.plural(len(wanted), 'file')} in {args.to}.")
+        say(f"Downloaded {words.plural(len(wanted), 'file')} to {args.to}.")
     for file in found["left_out"]:
-        note(f"not kept: {words.cell(file['name'])}: {file['reason']}")
+        note(f"not stored: {words.cell(file['name'])}: {file['reason']}")
 
 
 async def _download(client: Client, args: argparse.Namespace, file: dict[str, Any]) -> None:
@@ -83,7 +90,9 @@ async def _download(client: Client, args: argparse.Namespace, file: dict[str, An
                     digest.update(piece)
                     target.write(piece)
         if digest.hexdigest() != file["sha256"]:
-            raise Unreachable(f"{file['name']} did not arrive whole", hint="Try again.")
+            raise Unreachable(
+                f"the download of {file['name']} is incomplete or corrupt", hint="Try again."
+            )
         draft.replace(place)
     except OSError as error:
         raise ConfigError(f"{place}: {os_error_text(error)}") from error

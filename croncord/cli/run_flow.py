@@ -18,33 +18,33 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         verbs,
         "workflow",
         connected(show_flow),
-        "show the flow of a run: all that one trigger set off",
+        "show the workflow (DAG) that a run belongs to, with the state of each step",
         example="croncord run workflow 06kh1v7qbs8n2g5m9k3d0r4c",
     )
-    flow.add_argument("run", metavar="RUN")
+    flow.add_argument("run", metavar="RUN", help="run ID")
     add_old_name(verbs, "flow", of="workflow")
     go_on = add_verb(
         verbs,
         "continue",
         connected(continue_flow),
-        "run a part that did not succeed again in its flow; what waits for it follows",
+        "retry a workflow from a step that did not succeed; its downstream steps follow",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
-    go_on.add_argument("run", metavar="RUN")
+    go_on.add_argument("run", metavar="RUN", help="run ID")
     go_on.add_argument(
         "--param",
         action="append",
         default=[],
         type=pair,
         metavar="NAME=VALUE",
-        help="another value for what the job asks for, or @PATH for a file; repeatable",
+        help="override a parameter; use NAME=@PATH for an input file; repeatable",
     )
     go_on.add_argument(
         "--env",
         action="append",
         type=pair,
         metavar="KEY=VALUE",
-        help="a variable for this run, in place of those it had; repeatable",
+        help="environment variable for the new run; replaces all variables passed to the original run; repeatable",
     )
 
 
@@ -64,9 +64,9 @@ async def show_flow(client: Client, args: argparse.Namespace) -> None:
         Column("STATE", lambda r: r["state"], colour=state_colour),
         Column("RUN", lambda r: words.cell(r.get("id"))),
         Column("NODE", lambda r: words.cell(r.get("node"))),
-        Column("USUALLY", lambda r: words.took(r["usual_ms"]), align="right"),
-        Column("AFTER", lambda r: words.cell(r["after"])),
-        Column("WHAT HAPPENED", lambda r: words.cell(r["told"])),
+        Column("TYPICAL DURATION", lambda r: words.took(r["usual_ms"]), align="right"),
+        Column("DEPENDS ON", lambda r: words.cell(r["after"])),
+        Column("DETAILS", lambda r: words.cell(r["told"])),
     ]
     say_table(columns, rows, "")
 
@@ -99,4 +99,6 @@ async def continue_flow(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(run)
     else:
-        say(f"{words.cell(run['job'])} runs again as {run['id']}; what waits for it follows.")
+        say(
+            f"Retrying {words.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
+        )

@@ -20,18 +20,24 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
         verbs,
         "logs",
         connected(show_log),
-        "print the output of a run, exactly as it was written",
+        "print the logs (stdout and stderr) of a run, unmodified",
         example=(
             "croncord run logs 06kh1v7qbs8n2g5m9k3d0r4c > backup.out\n"
             "croncord run logs -f --tail 20 06kh1v7qbs8n2g5m9k3d0r4c"
         ),
         prints_data=False,
     )
-    log.add_argument("run", metavar="RUN")
-    log.add_argument("-f", "--follow", action="store_true", help="until the run has ended")
+    log.add_argument("run", metavar="RUN", help="run ID")
+    log.add_argument(
+        "-f", "--follow", action="store_true", help="stream the logs until the run finishes"
+    )
     log.add_argument("--tail", type=whole_number, metavar="N", help="only the last N lines")
-    log.add_argument("--attempt", type=whole_number, metavar="N", help="default: the last one")
-    log.add_argument("--stream", choices=("stdout", "stderr"), help="default: both")
+    log.add_argument(
+        "--attempt", type=whole_number, metavar="N", help="attempt number; default: the latest"
+    )
+    log.add_argument(
+        "--stream", choices=("stdout", "stderr"), help="only this stream; default: both"
+    )
     add_old_name(verbs, "log", of="logs")
 
 
@@ -81,7 +87,7 @@ async def _copy(
         async for piece in pieces:
             _show(piece)
     if position.cut_short:
-        note("note: the end of the output is missing")
+        note("note: the end of the logs is missing")
 
 
 async def _copy_tail(

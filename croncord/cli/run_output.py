@@ -77,7 +77,7 @@ async def read_output(
                         position.cut_short = follow and end["offset"] > 0 and not end["complete"]
                         return
                     yield _piece(event)
-            failure: CronCordError = Unreachable("the node ended the connection")
+            failure: CronCordError = Unreachable("the node closed the connection")
         except (Unreachable, NoLeader, NotReady) as e:
             failure = e
         patience.spend(failure)

@@ -21,25 +21,27 @@ def add_verb_search(verbs: Verbs[Any]) -> None:
         verbs,
         "search",
         connected(search_output),
-        "find lines in the output of runs, the newest run first",
+        "search the logs of runs, newest run first",
         example=(
             "croncord run search 'No space left' --since 2026-11-01\n"
             "croncord run search --regex 'rows=[0-9]{6,}' --job import"
         ),
     )
-    search.add_argument("pattern", metavar="PATTERN")
+    search.add_argument("pattern", metavar="PATTERN", help="text to search for")
     search.add_argument("--regex", action="store_true", help="PATTERN is a regular expression")
     search.add_argument("--job", metavar="NAME", help="only runs of this job")
     search.add_argument("--run", metavar="RUN", help="only this run")
-    search.add_argument("--node", metavar="NAME", help="only what ran there")
-    search.add_argument("--stream", choices=("stdout", "stderr"), help="default: both")
+    search.add_argument("--node", metavar="NAME", help="only runs on this node")
+    search.add_argument(
+        "--stream", choices=("stdout", "stderr"), help="only this stream; default: both"
+    )
     add_since_and_until(search)
     search.add_argument(
         "--limit",
         type=at_least_one,
         default=_SHOWN,
         metavar="N",
-        help=f"how many lines; default {_SHOWN}",
+        help=f"maximum number of lines; default: {_SHOWN}",
     )
 
 
@@ -77,8 +79,10 @@ def _show(hits: list[dict[str, Any]]) -> None:
 
 def _remark(page: dict[str, Any]) -> None:
     if page["next_cursor"]:
-        note("note: there is more; raise --limit to see it")
+        note("note: there may be more matches; increase --limit to see them")
     if page["nodes_not_answering"]:
-        note(f"note: no answer from {', '.join(page['nodes_not_answering'])}")
+        note(f"note: no response from {', '.join(page['nodes_not_answering'])}")
     if page["runs_not_searched"]:
-        note(f"note: the output of {page['runs_not_searched']} runs could not be searched")
+        note(
+            f"note: the logs of {words.plural(page['runs_not_searched'], 'run')} could not be searched"
+        )

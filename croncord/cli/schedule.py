@@ -15,12 +15,12 @@ _MOST = 1000
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add the noun `schedule` and its commands."""
-    verbs = add_noun(nouns, "schedule", "ask what a schedule means")
+    verbs = add_noun(nouns, "schedule", "preview the run times of a cron expression")
     verb = add_verb(
         verbs,
         "preview",
         _preview,
-        "show when an expression is due, in words and as times",
+        "describe a cron expression and list its next run times",
         example=(
             "croncord schedule preview '30 2 * * *' --tz Europe/Berlin\n"
             "croncord schedule preview '0 9 * * MON#1' --after 2027-01-01 --count 3 --json"
@@ -29,25 +29,32 @@ def add_parser(nouns: Nouns[Any]) -> None:
     verb.add_argument(
         "expr",
         metavar="EXPR",
-        help="5 fields, 6 with the second first, @daily, @every 90s, @at 2027-01-01T00:00:00Z",
+        help="cron expression with 5 fields (or 6, seconds first), "
+        "or a form such as @daily, @every 90s or @at 2027-01-01T00:00:00Z",
     )
-    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="IANA time zone; default UTC")
-    verb.add_argument("--after", type=moment, metavar="TIME", help="only later times; default: now")
+    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="IANA time zone; default: UTC")
     verb.add_argument(
-        "--count", type=_count, default=10, metavar="N", help=f"how many times, up to {_MOST}"
+        "--after", type=moment, metavar="TIME", help="list run times after this time; default: now"
+    )
+    verb.add_argument(
+        "--count",
+        type=_count,
+        default=10,
+        metavar="N",
+        help=f"number of run times, up to {_MOST}; default: 10",
     )
     verb.add_argument(
         "--dst",
         choices=POLICIES,
         default="cron",
-        help="what becomes of local times that a clock change skips or repeats; default cron",
+        help="how to handle local times that daylight saving time skips or repeats; default: cron",
     )
 
 
 def _count(text: str) -> int:
     count = at_least_one(text)
     if count > _MOST:
-        raise argparse.ArgumentTypeError(f"at most {_MOST}")
+        raise argparse.ArgumentTypeError(f"must be at most {_MOST}")
     return count
 
 
@@ -63,7 +70,7 @@ def _preview(args: argparse.Namespace) -> int:
 
 def _say(answer: Preview, expr: str, tz: str) -> None:
     say(f"{answer['description']}.")
-    say(f"{expr.strip()}   zone {tz}")
+    say(f"{expr.strip()}   time zone {tz}")
     say()
     columns = [
         Column(f"in {tz}", lambda row: row["local"]),
@@ -71,7 +78,7 @@ def _say(answer: Preview, expr: str, tz: str) -> None:
         Column("offset", lambda row: row["offset"]),
         Column("UTC", lambda row: row["utc"]),
     ]
-    say_table(columns, _rows(answer), "It is not due any more, or never by itself.")
+    say_table(columns, _rows(answer), "This schedule has no upcoming run times.")
     for line in answer["notes"]:
         say(f"note: {line}")
 

@@ -17,20 +17,26 @@ from croncord.text_files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `secret` and its verbs."""
-    verbs = add_noun(nouns, "secret", "set, list and delete what jobs are given and nobody sees")
+    verbs = add_noun(
+        nouns, "secret", "manage encrypted secrets, which jobs receive as environment variables"
+    )
     put = add_verb(
         verbs,
         "set",
         connected(set_secret),
-        "set a secret or replace it; the value is asked for, or read from a file",
+        "create or replace a secret; prompts for the value, or reads it from a file",
         example=(
             "croncord secret set DB_PASSWORD\n"
             "pass show db | croncord secret set DB_PASSWORD --file - --tag team-a"
         ),
     )
-    put.add_argument("name", metavar="NAME", help="the variable that jobs find it in")
     put.add_argument(
-        "--file", metavar="FILE|-", help="read the value there; one line end at its end is dropped"
+        "name", metavar="NAME", help="secret name, also the name of the environment variable"
+    )
+    put.add_argument(
+        "--file",
+        metavar="FILE|-",
+        help="read the value from this file; one trailing newline is removed",
     )
     put.add_argument(
         "--tag",
@@ -39,38 +45,41 @@ def add_parser(nouns: Nouns[Any]) -> None:
         default=[],
         dest="tags",
         metavar="TAG",
-        help="only for jobs with this tag; may be repeated, any of them will do; default: as before",
+        help="limit the secret to jobs with this tag; repeatable, and a job needs only one of the tags; "
+        "default: unchanged",
     )
     put.add_argument(
-        "--all-jobs", action="store_true", help="end the limit to tags: any job may name it"
+        "--all-jobs",
+        action="store_true",
+        help="remove the tag restriction, so that any job can use the secret",
     )
     add_verb(
         verbs,
         "list",
         connected(list_secrets),
-        "list secrets by name, and who uses them",
+        "list secrets and the jobs that use them; values are never shown",
         example="croncord secret list",
     )
     add_verb(
         verbs,
         "reseal",
         connected(reseal),
-        "seal all secrets with the cluster secret that is used now",
+        "re-encrypt all secrets with the current cluster secret",
         example="croncord secret reseal",
     )
     delete = add_verb(
         verbs,
         "delete",
         connected(delete_secret),
-        "delete a secret that no job names",
+        "delete a secret that no job uses",
         example="croncord secret delete DB_PASSWORD",
         prints_data=False,
     )
-    delete.add_argument("name", metavar="NAME")
+    delete.add_argument("name", metavar="NAME", help="secret name")
     delete.add_argument(
         "--force",
         action="store_true",
-        help="also while jobs name it; their runs then fail to start",
+        help="delete the secret even if jobs use it; their runs will fail to start",
     )
 
 
@@ -83,7 +92,7 @@ async def set_secret(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         say_json(secret)
     else:
-        say(f"The secret {words.cell(secret['name'])} is set, for {_whom(secret)}.")
+        say(f"Saved secret {words.cell(secret['name'])}. It is available to {_whom(secret)}.")
 
 
 def read_value(source: str | None, prompt: str = "Value: ") -> str:
@@ -107,10 +116,10 @@ async def list_secrets(client: Client, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
     columns = [
         Column("NAME", lambda s: words.cell(s["name"])),
-        Column("FOR", lambda s: words.cell(", ".join(s["tags"]) or "all jobs")),
+        Column("AVAILABLE TO", lambda s: words.cell(", ".join(s["tags"]) or "all jobs")),
         Column("USED BY", lambda s: words.cell(", ".join(s["jobs"])) or "-"),
-        Column("SET", lambda s: words.relative(s["updated_at"], now)),
-        Column("BY", lambda s: words.cell(s["updated_by"])),
+        Column("UPDATED", lambda s: words.relative(s["updated_at"], now)),
+        Column("UPDATED BY", lambda s: words.cell(s["updated_by"])),
         Column("READABLE", lambda s: "yes" if s["is_readable"] else "no, set it again"),
     ]
     say_table(columns, answer["items"], "There are no secrets.")
@@ -118,7 +127,7 @@ async def list_secrets(client: Client, args: argparse.Namespace) -> None:
 
 def _whom(secret: dict[str, Any]) -> str:
     tags = secret["tags"]
-    return f"jobs with {words.cell(' or '.join(tags))}" if tags else "all jobs"
+    return f"jobs tagged {words.cell(' or '.join(tags))}" if tags else "all jobs"
 
 
 async def reseal(client: Client, args: argparse.Namespace) -> int:
@@ -129,11 +138,11 @@ async def reseal(client: Client, args: argparse.Namespace) -> int:
         say_json(report)
     else:
         say(
-            f"Sealed {report['resealed']} anew; {report['current']} were sealed with the present "
-            "secret already."
+            f"Re-encrypted {words.plural(report['resealed'], 'secret')}; "
+            f"{report['current']} already used the current cluster secret."
         )
         for name in lost:
-            say(f"Cannot be opened, set it again: {words.cell(name)}")
+            say(f"Cannot decrypt {words.cell(name)}. Set its value again.")
     return 1 if lost else 0
 
 
@@ -141,4 +150,4 @@ async def delete_secret(client: Client, args: argparse.Namespace) -> None:
     """Delete a secret."""
     query = {"force": "true"} if args.force else None
     await client.delete(path_of("secrets", args.name), query)
-    say(f"Deleted the secret {words.cell(args.name)}.")
+    say(f"Deleted secret {words.cell(args.name)}.")

@@ -18,7 +18,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         nouns,
         "setup-link",
         connected(make_link),
-        "print a new link that sets up an admin in the browser, once",
+        "print a one-time link to set up an admin user in the web UI",
         example="croncord setup-link",
     )
 
@@ -30,4 +30,6 @@ async def make_link(client: Client, args: argparse.Namespace) -> None:
         say_json(link)
         return
     say(link["url"])
-    note(f"It works once, and expires {words.relative(link['expires_at'], datetime.now(UTC))}.")
+    note(
+        f"The link works once and expires {words.relative(link['expires_at'], datetime.now(UTC))}."
+    )

@@ -15,10 +15,16 @@ NAMES = ("since", "until")
 
 def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True) -> None:
     """Add both."""
-    what, zone = ("nominal time ", "the job's or ") if of_runs else ("", "")
-    zone = f"without a zone it is in {zone}this machine's"
-    parser.add_argument("--since", type=moment, metavar="TIME", help=f"{what}from here on; {zone}")
-    parser.add_argument("--until", type=moment, metavar="TIME", help=f"{what}before this")
+    what, zone = (
+        ("runs scheduled", "the job's time zone, or else ") if of_runs else ("entries recorded", "")
+    )
+    zone = f"a time without an offset uses {zone}this host's time zone"
+    parser.add_argument(
+        "--since", type=moment, metavar="TIME", help=f"only {what} at or after this time; {zone}"
+    )
+    parser.add_argument(
+        "--until", type=moment, metavar="TIME", help=f"only {what} before this time"
+    )
 
 
 async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str, str | None]:

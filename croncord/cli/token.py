@@ -17,44 +17,51 @@ from croncord.errors import Conflict, NotFound
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `token` and its verbs."""
-    verbs = add_noun(nouns, "token", "make, list, rotate and revoke keys for programs")
+    verbs = add_noun(nouns, "token", "create, list, rotate and revoke API tokens")
     create = add_verb(
         verbs,
         "create",
         connected(create_token),
-        "make a token and print it, this once",
+        "create an API token; it is printed only once",
         example="croncord token create deploy --role operator --expires 90d > deploy.token\n"
         "croncord token create ci --tag team-a --scope run --expires 30d",
     )
-    create.add_argument("name", metavar="NAME", help="what it is for")
-    add_reach_options(create, otherwise="viewer, or operator for the scopes run and edit")
+    create.add_argument("name", metavar="NAME", help="token name, such as the system that uses it")
+    add_reach_options(create, otherwise="viewer, or operator with the run or edit scope")
     create.add_argument(
         "--scope",
         action="append",
         default=[],
         choices=get_args(Scope),
         dest="scopes",
-        help="only this of what the role allows; may be repeated",
+        help="restrict the token to this scope, within what its role allows; repeatable",
     )
-    create.add_argument("--expires", type=duration, metavar="DURATION", help="default: never")
-    add_verb(verbs, "list", connected(list_tokens), "list tokens", example="croncord token list")
+    create.add_argument(
+        "--expires",
+        type=duration,
+        metavar="DURATION",
+        help="lifetime of the token; default: never expires",
+    )
+    add_verb(
+        verbs, "list", connected(list_tokens), "list API tokens", example="croncord token list"
+    )
     rotate = add_verb(
         verbs,
         "rotate",
         connected(rotate_token),
-        "give a token a new secret and print it, this once; the old one is worthless",
+        "replace a token's value and print the new one only once; the old value stops working",
         example="croncord token rotate deploy > deploy.token",
     )
-    rotate.add_argument("token_ref", metavar="NAME|ID")
+    rotate.add_argument("token_ref", metavar="NAME|ID", help="token name or ID")
     revoke = add_verb(
         verbs,
         "revoke",
         connected(revoke_token),
-        "make a token worthless",
+        "revoke an API token",
         example="croncord token revoke deploy",
         prints_data=False,
     )
-    revoke.add_argument("token_ref", metavar="NAME|ID")
+    revoke.add_argument("token_ref", metavar="NAME|ID", help="token name or ID")
 
 
 async def create_token(client: Client, args: argparse.Namespace) -> None:
@@ -80,7 +87,7 @@ def _say_secret(made: dict[str, Any], *, is_json: bool) -> None:
         say_json(made)
         return
     say(made["token"])
-    note(f"Token {words.cell(made['name'])}, role {reach_words(made)}. It is not shown again.")
+    note(f"Token {words.cell(made['name'])}, role {reach_words(made)}. It will not be shown again.")
 
 
 async def list_tokens(client: Client, args: argparse.Namespace) -> None:
@@ -93,10 +100,10 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
     columns = [
         Column("ID", lambda t: t["id"]),
         Column("NAME", lambda t: words.cell(t["name"])),
-        Column("BEGINS", lambda t: words.cell(t["prefix"])),
-        Column("MAY", lambda t: words.cell(reach_words(t))),
-        Column("MADE", lambda t: words.relative(t["created_at"], now)),
-        Column("BY", lambda t: words.cell(t["created_by"])),
+        Column("PREFIX", lambda t: words.cell(t["prefix"])),
+        Column("ROLE", lambda t: words.cell(reach_words(t))),
+        Column("CREATED", lambda t: words.relative(t["created_at"], now)),
+        Column("CREATED BY", lambda t: words.cell(t["created_by"])),
         Column("EXPIRES", lambda t: words.relative(t.get("expires_at"), now).replace("-", "never")),
     ]
     say_table(columns, tokens, "There are no tokens.")
@@ -113,7 +120,9 @@ async def _find(client: Client, ref: str) -> dict[str, Any]:
     tokens = await client.items(path_of("tokens"))
     found = [token for token in tokens if ref in (token["id"], token["name"])]
     if not found:
-        raise NotFound(f"no token is called {ref!r}", hint="See `croncord token list`.")
+        raise NotFound(f"token {ref!r} not found", hint="See `croncord token list`.")
     if len(found) > 1:
-        raise Conflict(f"{len(found)} tokens are called {ref!r}", hint="Give the id of one.")
+        raise Conflict(
+            f"{len(found)} tokens are named {ref!r}", hint="Specify the token by its ID."
+        )
     return found[0]

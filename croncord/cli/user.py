@@ -18,54 +18,54 @@ from croncord.errors import FieldError, Invalid
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `user` and its verbs."""
-    verbs = add_noun(nouns, "user", "add, change, list and remove people who sign in")
+    verbs = add_noun(nouns, "user", "manage users, passwords and role-based access control (RBAC)")
     add = add_verb(
         verbs,
         "add",
         connected(add_user),
-        "add a person; the password is asked for, or read from standard input",
+        "add a user; prompts for the password, or reads it from standard input",
         example="croncord user add ada --role operator\npass show ada | croncord user add ada",
     )
-    add.add_argument("name", metavar="NAME")
+    add.add_argument("name", metavar="NAME", help="username")
     add_reach_options(add, otherwise="viewer")
-    add_verb(verbs, "list", connected(list_users), "list people", example="croncord user list")
+    add_verb(verbs, "list", connected(list_users), "list users", example="croncord user list")
     edit = add_verb(
         verbs,
         "edit",
         connected(edit_user),
-        "change what a person may, or their password",
+        "change a user's role, grants or password",
         example="croncord user edit ada --tag team-a --tag team-b\ncroncord user edit ada --password",
     )
-    edit.add_argument("name", metavar="NAME")
-    add_reach_options(edit, otherwise="the present one")
+    edit.add_argument("name", metavar="NAME", help="username")
+    add_reach_options(edit, otherwise="unchanged")
     edit.add_argument(
         "--password",
         action="store_true",
-        help="ask for a new one, or read it from standard input; ends the person's sessions",
+        help="prompt for a new password, or read it from standard input; signs the user out everywhere",
     )
     own = add_verb(
         verbs,
         "password",
         connected(change_password),
-        "choose another password for yourself; asks for the present one, ends your sessions",
+        "change your own password; prompts for the current one and signs you out everywhere",
         example="croncord user password ada",
         prints_data=False,
     )
-    own.add_argument("name", metavar="NAME", help="who you are")
+    own.add_argument("name", metavar="NAME", help="your username")
     sign_out = add_verb(
         verbs,
         "sign-out",
         connected(sign_out_user),
-        "end a person's sessions in every browser",
+        "sign a user out of all browser sessions",
         example="croncord user sign-out ada",
         prints_data=False,
     )
-    sign_out.add_argument("name", metavar="NAME")
+    sign_out.add_argument("name", metavar="NAME", help="username")
     add_verb(
         verbs,
         "sign-out-all",
         connected(sign_out_all),
-        "end all sessions and one-time links, whoever began them and with whatever",
+        "sign out all users, including single sign-on (SSO) sessions, and revoke all sign-in links",
         example="croncord user sign-out-all",
         prints_data=False,
     )
@@ -73,11 +73,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "remove",
         connected(remove_user),
-        "remove a person",
+        "remove a user",
         example="croncord user remove ada",
         prints_data=False,
     )
-    remove.add_argument("name", metavar="NAME")
+    remove.add_argument("name", metavar="NAME", help="username")
 
 
 async def add_user(client: Client, args: argparse.Namespace) -> None:
@@ -104,23 +104,23 @@ async def edit_user(client: Client, args: argparse.Namespace) -> None:
     if args.password:
         body["password"] = read_password()
     if not body:
-        raise Invalid([FieldError("", "say what changes: --role, --tag or --password")])
+        raise Invalid([FieldError("", "nothing to change: specify --role, --tag or --password")])
     user = await client.patch(path_of("users", args.name), body)
     if args.json:
         say_json(user)
     else:
-        say(f"Changed {words.cell(user['name'])}, role {reach_words(user)}.")
+        say(f"Updated {words.cell(user['name'])}, role {reach_words(user)}.")
 
 
 async def change_password(client: Client, args: argparse.Namespace) -> None:
     """Replace a password by who knows it; read from two lines where nobody is at a terminal."""
     if sys.stdin.isatty():
-        current = getpass.getpass("Present password: ")
+        current = getpass.getpass("Current password: ")
     else:
         current = sys.stdin.readline().rstrip("\r\n")
     body = {"current_password": current, "password": read_password()}
     await client.put(path_of("users", args.name, "password"), body)
-    say(f"The password of {words.cell(args.name)} is changed; their sessions have ended.")
+    say(f"Changed the password of {words.cell(args.name)} and signed the user out everywhere.")
 
 
 async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
@@ -132,7 +132,7 @@ async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
 async def sign_out_all(client: Client, _args: argparse.Namespace) -> None:
     """End all sessions there are."""
     await client.delete(path_of("sessions"))
-    say("Everybody is signed out everywhere.")
+    say("All users are signed out everywhere.")
 
 
 def read_password() -> str:
@@ -142,8 +142,8 @@ def read_password() -> str:
     """
     if sys.stdin.isatty():
         password = getpass.getpass("Password: ")
-        if password != getpass.getpass("Again: "):
-            raise Invalid([FieldError("password", "the two are not the same")])
+        if password != getpass.getpass("Confirm password: "):
+            raise Invalid([FieldError("password", "the passwords do not match")])
     else:
         password = sys.stdin.readline().rstrip("\r\n")
     if not password:
@@ -160,10 +160,12 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
     columns = [
         Column("NAME", lambda u: words.cell(u["name"])),
-        Column("MAY", lambda u: words.cell(reach_words(u))),
-        Column("ADDED", lambda u: words.relative(u["created_at"], now)),
+        Column("ROLE", lambda u: words.cell(reach_words(u))),
+        Column("CREATED", lambda u: words.relative(u["created_at"], now)),
     ]
-    say_table(columns, users, "Nobody has a password yet; `croncord setup-link` lets you in.")
+    say_table(
+        columns, users, "There are no users yet. Run `croncord setup-link` to set up an admin."
+    )
 
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
@@ -172,4 +174,4 @@ async def remove_user(client: Client, args: argparse.Namespace) -> None:
     say(f"Removed {words.cell(args.name)}.")
     tokens = await client.items(path_of("tokens"))
     if made := [token["name"] for token in tokens if token["created_by"] == f"user:{args.name}"]:
-        note(f"Tokens that they made go on: {words.cell(', '.join(made))}.")
+        note(f"API tokens created by this user remain valid: {words.cell(', '.join(made))}.")

@@ -72,8 +72,8 @@ class Answer:
             return msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise ConfigError(
-                f"{self.url} does not answer as a CronCord node does",
-                hint="Check --url: another program may listen there.",
+                f"{self.url} did not return JSON and does not appear to be a CronCord node",
+                hint="Check --url: another program may be listening on that port.",
             ) from None
 
 

@@ -71,11 +71,13 @@ def script(command: str, stdin: str, shell: str) -> str:
 def cannot_script(command: str, stdin: str | None, shell: str) -> str:
     """Return why a script could not do what the line does; empty if it can."""
     if len(command) - len(command.rstrip("\\")) & 1:
-        return "the command ends with a backslash, which in a script would join the next line"
+        return (
+            "the command ends with a backslash, which a script would treat as a line continuation"
+        )
     if stdin and not stdin.endswith("\n"):
-        return "the standard input after % would not end with a line end"
+        return "the standard input after % would not end with a newline"
     if stdin and shell.rsplit("/", 1)[-1] not in HERE_SHELLS:
-        return f"{shell} cannot be given the text after % as standard input"
+        return f"the text after % cannot be passed to {shell} as standard input"
     return ""
 
 

@@ -74,10 +74,14 @@ def describe(line: Line, user: str = "") -> str:
 
 
 def _sentence(entry: Entry, user: str) -> str:
-    when = "When its machine has started" if entry.at_boot else explain(entry.schedule)
+    when = "At boot" if entry.at_boot else explain(entry.schedule)
     zone = f" ({entry.timezone})" if entry.timezone else ""
-    late = f", up to {entry.jitter_seconds // 60} minutes late" if entry.jitter_seconds else ""
-    caller = user or "CronCord's own user"
+    late = (
+        f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
+        if entry.jitter_seconds
+        else ""
+    )
+    caller = user or "the CronCord service user"
     parts = [f"{when}{zone}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
     parts.append(f"in {entry.home}" if entry.home else "in the user's home directory")
     if entry.stdin:

@@ -91,9 +91,7 @@ def _as_never_run(lines: list[Line], cron: Cron) -> list[Line]:
     wrong = next((it.line for it in lines if isinstance(it, Refusal) and it.is_no_cron), None)
     if wrong is None:
         return lines
-    note = (
-        f"it never ran there: {cron.name} leaves out a whole file for a mistake like line {wrong}"
-    )
+    note = f"cron never ran this line: {cron.name} ignores the whole file because of the error in line {wrong}"
     return [replace(it, notes=(*it.notes, note)) if isinstance(it, Entry) else it for it in lines]
 
 
@@ -103,7 +101,9 @@ def _read(
     notes: list[str] = []
     if line.endswith("\r"):
         line = line[:-1]
-        notes.append("the carriage return at the end was removed; cron would pass it on")
+        notes.append(
+            "the trailing carriage return was removed; cron would treat it as part of the line"
+        )
     if m := _ASSIGNMENT.fullmatch(line):
         name = m["quoted"] if m["quoted"] is not None else m["bare"]
         try:
@@ -116,9 +116,13 @@ def _read(
         return Assignment(number, name, value, tuple(notes))
     _check_text(line)
     if _ANACRON.match(line):
-        raise NotCron("it has a delay and a name before the command: this is an anacrontab")
+        raise NotCron(
+            "the line is in anacrontab format, with a delay and a name before the command"
+        )
     if settings.lost:
-        raise NotImported(f"line {settings.lost}, which could not be imported, applies to it")
+        raise NotImported(
+            f"it depends on the variable in line {settings.lost}, which could not be imported"
+        )
     entry = _entry(line, raw, number, settings, cron, system=system)
     return replace(entry, notes=(*notes, *entry.notes))
 
@@ -126,11 +130,11 @@ def _read(
 def _check_text(line: str) -> None:
     if any("\ud800" <= c < "\ue000" for c in line):
         raise NotImported(
-            "it is not UTF-8, but probably Windows-1252 or Latin-1; convert the file: "
+            "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
             "iconv -f windows-1252 -t utf-8 OLD > NEW"
         )
     if any(c != "\t" and (c < " " or c == "\x7f") for c in line):
-        raise NotImported("it holds control characters")
+        raise NotImported("the line contains control characters")
 
 
 def _unquoted(value: str) -> str:
@@ -141,28 +145,30 @@ def _unquoted(value: str) -> str:
     if not closed:
         raise NotCron("the quote in the value is not closed")
     if rest:
-        raise NotCron(f"{rest!r} stands after the closing quote")
+        raise NotCron(f"unexpected {rest!r} after the closing quote")
     return inner
 
 
 def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]:
     """Take an assignment in; returns notes. Raises NotImported if it cannot be carried over."""
     if not _VARIABLE.fullmatch(name):
-        raise NotImported(f"{name!r} is not the name of an environment variable")
+        raise NotImported(f"{name!r} is not a valid environment variable name")
     if name in _MAIL:
         settings.mail[name] = value
-        return ["mail goes out by notification channels here; the output is kept with each run"]
+        return [
+            "CronCord sends email through notification channels instead, and stores the logs of each run"
+        ]
     if name in {"LOGNAME", "USER"}:
-        return [f"cron sets {name} itself; ignored, as cron does"]
+        return [f"ignored: cron does not let a crontab override {name}"]
     is_known = name == "SHELL" or (cron.has_zones if name in _TIMES else cron.has_variables)
     if not is_known:
-        return [f"{cron.name} does not know {name}; ignored, as it does"]
+        return [f"ignored: {cron.name} does not support {name}"]
     if name == "CRON_TZ":
         settings.timezone = _zone(value)
-        return [f"the times below are those of {settings.timezone}, as in cronie"]
+        return [f"the schedules below use the time zone {settings.timezone}, as in cronie"]
     if name == "RANDOM_DELAY":
         settings.jitter_seconds = _minutes(value) * 60
-        return ["the runs below start up to that many minutes late, as in cronie"]
+        return ["the jobs below start with a random delay of up to that many minutes, as in cronie"]
     return _set_variable(name, value, settings)
 
 
@@ -177,7 +183,7 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
         settings.home = value
     settings.environment[name] = value
     if name == "TZ":
-        return ["TZ is the zone of the command only; the times are not read in it"]
+        return ["TZ sets the time zone of the command only, not of the schedule"]
     return ["cron does not expand $ here, and neither does CronCord"] if "$" in value else []
 
 
@@ -200,7 +206,7 @@ def _entry(
     notes: list[str] = []
     if line.startswith("-"):
         line = line[1:].lstrip(" \t")
-        notes.append("the leading - only keeps cron from logging the start")
+        notes.append("the leading - is ignored: it only stops cron from logging the start")
     schedule, rest = _schedule(line, settings.timezone or "UTC", cron, notes)
     user = ""
     if system:
@@ -243,7 +249,7 @@ def _schedule(line: str, zone: str, cron: Cron, notes: list[str]) -> tuple[str, 
         column, rest = _word(rest)
         columns.append(column)
     if not columns[-1]:
-        raise NotCron("it has fewer than five time columns")
+        raise NotCron("the line has fewer than five time fields")
     schedule, remarks = column_schedule(columns, cron)
     notes += remarks
     try:
@@ -257,11 +263,13 @@ def _user(word: str, cron: Cron, notes: list[str]) -> str:
     m = _USER.fullmatch(word)
     if m is None or (m["more"] and not cron.has_groups):
         raise NotCron(
-            f"{word!r} stands where a system crontab has the user; "
-            "a user's own crontab has no such column"
+            f"expected a username in the user column of a system crontab, found {word!r}; "
+            "user crontabs do not have this column"
         )
     if m["more"]:
-        notes.append(f"{m['more']!r} is left out: runs have the groups and the limits of the user")
+        notes.append(
+            f"{m['more']!r} is ignored: runs use the groups and resource limits of the user"
+        )
     return m["name"]
 
 
@@ -271,9 +279,9 @@ def _without_options(rest: str, cron: Cron, notes: list[str]) -> str:
         if unknown := set(m["letters"]) - set(cron.options):
             options = "".join(sorted(unknown))
             raise NotImported(
-                f"-{options} stands where the command begins; {cron.name} has no such option"
+                f"the command starts with -{options}, an option that {cron.name} does not support"
             )
-        notes.append(f"{m[0].strip()} only tells cron what to log or to mail")
+        notes.append(f"{m[0].strip()} is ignored: it only controls cron's logging and email")
         rest = rest[m.end() :]
     return rest
 
@@ -287,13 +295,13 @@ def _command(rest: str, cron: Cron, notes: list[str]) -> tuple[str, str | None]:
         raise NotCron("there is no command before the %")
     if stdin is not None and is_cut(command):
         notes.append(
-            f"{cron.name} ends the command at the %, probably in its middle, as busybox's would "
-            "not; write \\% for a percent sign"
+            f"{cron.name} cuts the command off at the %, which is probably unintended "
+            "(busybox's cron does not); write \\% for a literal percent sign"
         )
     if len(rest) > _LONGEST_COMMAND:
-        notes.append(f"longer than cron's own limit of {_LONGEST_COMMAND} characters")
+        notes.append(f"the command is longer than cron's limit of {_LONGEST_COMMAND} characters")
     if cron.halves_backslashes and "\\\\" in rest:
-        notes.append(f"\\\\ is one backslash, as in {cron.name}; cronie would keep both")
+        notes.append(f"\\\\ is read as one backslash, as in {cron.name}; cronie would keep both")
     return command, stdin
 
 

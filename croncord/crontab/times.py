@@ -60,7 +60,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
     if m is None or ("~" in item and not cron.draws):
         raise NotCron(f"{field.name}: {cron.name} does not accept {item!r}")
     if any(text and int(text.lstrip("/")) == 0 for text in m.group("star", "drawn_step", "step")):
-        raise NotCron(f"{field.name}: a step of 0")
+        raise NotCron(f"{field.name}: the step must not be 0")
     if "~" in item:
         return _drawn(field, item, m, cron, notes)
     if m["low"] is None:
@@ -74,7 +74,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
     if low > high and not _may_fall(field, high, cron):
         also = "; cronie runs it" if field is WEEKDAY and high == 0 else ""
         raise NotImported(
-            f"{field.name}: the range {item!r} falls, so {cron.name} never runs it{also}; "
+            f"{field.name}: the range {item!r} is descending, so {cron.name} never runs it{also}; "
             "write two ranges if it should wrap around"
         )
     return item
@@ -94,12 +94,14 @@ def _single(field: Field, item: str, m: re.Match[str], cron: Cron) -> str:
 
 def _drawn(field: Field, item: str, m: re.Match[str], cron: Cron, notes: list[str]) -> str:
     if m["drawn_step"]:
-        raise NotImported(f"{field.name}: {item!r} draws at random with a step")
+        raise NotImported(
+            f"{field.name}: {item!r} combines a random range with a step, which is not supported"
+        )
     low = field.low if m["from"] is None else _value(field, m["from"], cron)
     high = top(field) if m["to"] is None else min(_value(field, m["to"], cron), top(field))
     if low > high:
-        raise NotCron(f"{field.name}: the range {item!r} falls")
-    notes.append(f"{item} is drawn once for each job, and stays: H({low}-{high})")
+        raise NotCron(f"{field.name}: the range {item!r} is descending")
+    notes.append(f"{item} becomes H({low}-{high}), a random value that is fixed for each job")
     return f"H({low}-{high})"
 
 

@@ -60,8 +60,8 @@ def read_cronicle(data: bytes, *, name: str, timezone: str) -> list[Found]:
         found.append(
             Found(
                 f"{export.missing} more",
-                refusal=f"{name} has {len(export.events)} of {len(export.events) + export.missing} "
-                "events. Export again; of get_schedule, ask with ?limit=100000",
+                refusal=f"{name} contains only {len(export.events)} of {len(export.events) + export.missing} "
+                "events. Export again; if you use get_schedule, add ?limit=100000",
             )
         )
     return found
@@ -89,7 +89,7 @@ def _read(event: Record, export: Export, taken: set[str], timezone: str) -> Foun
     fields["description"] = (f"{origin}: {notes}" if notes else origin)[:4000]
     for name in ("notify_success", "notify_fail", "web_hook"):
         if event.get(name):
-            found.remarks.append(f"{name} ({event[name]}) is not taken over")
+            found.remarks.append(f"{name} ({event[name]}) is not imported")
     found.fields = fields
     return found
 
@@ -105,9 +105,9 @@ def _why_never(event: Record, export: Export) -> str:
     for kind, name in (("category", "categories"), ("plugin", "plugins")):
         entry = export.named(name, event.get(kind))
         if entry is None and name in export.lists:
-            return f"its {kind} {event.get(kind)} does not exist any more"
+            return f"the event's {kind} {event.get(kind)} no longer exists"
         if entry is not None and not is_on(entry.get("enabled")):
-            return f"its {kind} {entry.get('title') or entry['id']} is switched off"
+            return f"the event's {kind} {entry.get('title') or entry['id']} is disabled"
     return ""
 
 
@@ -117,20 +117,20 @@ def _switch_off(event: Record, export: Export, found: Found) -> None:
     enabled = is_on(event.get("enabled", 1))
     fields["paused"] = bool(never) or not (enabled or "after" in fields)
     if never:
-        found.remarks.append(f"{never}: it is created paused")
+        found.remarks.append(f"{never}, so the job is created paused")
     elif fields["paused"]:
-        found.remarks.append("it is switched off: it is created paused")
+        found.remarks.append("the event is disabled, so the job is created paused")
     elif not enabled and found.times:
         found.remarks.append(
-            "it is switched off, so that only other events start it: it gets no schedule"
+            "the event is disabled and only other events start it, so the job has no schedule"
         )
         found.times, fields["schedule"] = None, ["@manual"]
         for name in ("start_at", "end_at"):
             fields.pop(name, None)
     if not {"categories", "plugins"} <= export.lists.keys():
         found.remarks.append(
-            "this file does not say whether its category or plugin is switched off, nor as which user, "
-            "where and with which variables it runs: what `control.sh export` writes does"
+            "this file does not show whether the event's category or plugin is disabled, or its user, "
+            "working directory and variables; use the output of `control.sh export` to import them"
         )
 
 
@@ -140,15 +140,15 @@ def _take_timing(event: Record, fields: dict[str, Any], found: Found, timezone: 
     if timing is None or timing is False or timing == "":
         return
     if not isinstance(timing, dict):
-        raise Refused(f"its timing is {timing!r}, not an object")
+        raise Refused(f"timing must be an object, not {timing!r}")
     unknown = timing.keys() - _RANGES.keys() - {"years"}
     if unknown:
-        raise Refused(f"its timing has {', '.join(sorted(unknown))}, which is not known here")
+        raise Refused(f"timing has unknown fields: {', '.join(sorted(unknown))}")
     zone_name = str(event.get("timezone") or timezone)
     try:
         zone = zone_info(zone_name)
     except ScheduleError as error:
-        raise Refused(f"its timezone: {error.message}") from None
+        raise Refused(f"timezone: {error.message}") from None
     lists = {name: _numbers(timing, name, *bounds) for name, bounds in _RANGES.items()}
     all_days, all_weekdays = (
         len(lists[name]) == high - low + 1
@@ -183,8 +183,8 @@ def _weeks(days: frozenset[int], weekdays: frozenset[int]) -> str:
     weeks = [n for n in range(1, 6) if days >= frozenset(range(7 * n - 6, min(7 * n, 31) + 1))]
     if len(days) != sum(min(7, 38 - 7 * n) for n in weeks):
         raise Refused(
-            "it asks for days of the month and weekdays that must both match, which no cron "
-            "expression says; use one of them and a calendar for the other"
+            "the event requires both the day of the month and the weekday to match, which a cron "
+            "expression cannot express; use the schedule for one and a calendar for the other"
         )
     return ",".join(f"{weekday}#{week}" for week in weeks for weekday in sorted(weekdays))
 
@@ -194,11 +194,11 @@ def _numbers(timing: Record, name: str, low: int, high: int) -> frozenset[int]:
     if values is None or values == []:
         return frozenset(range(low, high + 1))
     if not isinstance(values, list):
-        raise Refused(f"{name} of its timing is {values!r}, not a list")
+        raise Refused(f"timing.{name} must be a list, not {values!r}")
     numbers = frozenset(whole({name: value}, name) for value in values)
     outside = [n for n in sorted(numbers) if not low <= n <= high]
     if outside:
-        raise Refused(f"{name} of its timing holds {outside[0]}; {low} to {high} are possible")
+        raise Refused(f"timing.{name} contains {outside[0]}; the valid range is {low} to {high}")
     return numbers
 
 
@@ -207,7 +207,9 @@ def _years(timing: Record) -> frozenset[int]:
         return frozenset()
     years = _numbers(timing, "years", 1970, 2199)
     if max(years) - min(years) + 1 != len(years):
-        raise Refused("its years are not in a row, and a job has one beginning and one end")
+        raise Refused(
+            "timing.years must be consecutive, because a job has only one start date and one end date"
+        )
     return years
 
 
@@ -237,21 +239,21 @@ def _take_target(event: Record, fields: dict[str, Any], found: Found, export: Ex
         title = str(group.get("title") or wanted)
         target["labels"] = {"group": title}
         found.remarks.append(
-            f"it runs on machines with the label group={title}: give it to those of the server "
-            f"group {wanted} (serve --label), whose names match {group.get('regexp') or '.+'}"
+            f"the job runs on nodes with the label group={title}; add this label (serve --label) to the "
+            f"hosts of server group {wanted}, whose names match {group.get('regexp') or '.+'}"
         )
     elif wanted.endswith("grp") or ("server_groups" not in export.lists and _ID.fullmatch(wanted)):
         target["labels"] = {"group": wanted}
         found.remarks.append(
-            f"it runs on machines with the label group={wanted}: give it to those that {wanted} "
-            "means, which may be a server group or one server (serve --label)"
+            f"the job runs on nodes with the label group={wanted}; add this label (serve --label) to the "
+            f"hosts of the Cronicle target {wanted}, which may be a server group or a single server"
         )
     else:
         target["nodes"] = [wanted]
     if is_on(event.get("multiplex")):
         target["every_node"] = True
         if whole(event, "stagger"):
-            found.remarks.append("stagger is not kept: it starts on all machines at once")
+            found.remarks.append("stagger is not imported: the job starts on all nodes at once")
     else:
         algo = str(event.get("algo") or "random")
         target["strategy"] = _STRATEGIES.get(algo, "least_loaded")
@@ -270,14 +272,16 @@ def _take_concurrency(event: Record, fields: dict[str, Any], found: Found) -> No
         fields["overlap"] = "allow"
         fields["locks"] = [_lock(fields["name"], event, most)]
         if not queues:
-            found.remarks.append(f"at most {most} run at once: a further one waits, not dropped")
+            found.remarks.append(
+                f"concurrency is limited to {most}; additional runs are queued instead of dropped"
+            )
     elif not queues:
         fields["overlap"] = "skip"
     else:
         length = 0 if catches_up else whole(event, "queue_max")
         fields["overlap"] = "queue_one" if length == 1 else "queue_all"
         if length not in (0, 1, _QUEUE_OURS):
-            found.remarks.append(f"{_QUEUE_OURS} runs may wait, not {length}")
+            found.remarks.append(f"the queue limit is {_QUEUE_OURS} runs instead of {length}")
     if catches_up:
         fields["misfire"] = {"policy": "run_all", "window_seconds": SECONDS_MAX}
         fields["delivery"] = "at_least_once"
@@ -292,7 +296,8 @@ def _take_category(event: Record, fields: dict[str, Any], found: Found, category
     if most := whole(category, "max_children"):
         fields.setdefault("locks", []).append(_lock(f"category-{title}", category, most))
         found.remarks.append(
-            f"at most {most} of the category {title} run at once: a further one waits, not dropped"
+            f"concurrency in the category {title} is limited to {most}; "
+            "additional runs are queued instead of dropped"
         )
 
 
@@ -314,14 +319,16 @@ def _take_limits(event: Record, fields: dict[str, Any], found: Found) -> None:
         if delay > Retries().max_delay_seconds:
             fields["retries"]["max_delay_seconds"] = delay
         if timeout:
-            found.remarks.append("its timeout counts for each attempt, not for all together")
+            found.remarks.append(
+                "the timeout applies to each attempt, not to all attempts together"
+            )
     limits: dict[str, Any] = {}
     memory = whole(event, "memory_limit")
     if memory:
         limits["memory_bytes"] = memory
         if whole(event, "memory_sustain"):
             found.remarks.append(
-                "memory_limit holds at once, not only when it is exceeded for long"
+                "memory_limit is enforced immediately; memory_sustain is not imported"
             )
     log = whole(event, "log_max_size")
     if log:
@@ -330,7 +337,9 @@ def _take_limits(event: Record, fields: dict[str, Any], found: Found) -> None:
             "on_limit": "kill",
         }
     if whole(event, "cpu_limit"):
-        found.remarks.append("cpu_limit is not kept: see limits.cpu_percent, which slows down")
+        found.remarks.append(
+            "cpu_limit is not imported: use limits.cpu_percent, which throttles the run instead of killing it"
+        )
     if limits:
         fields["limits"] = limits
 
@@ -346,11 +355,17 @@ def _chain(export: Export, found: Sequence[Found]) -> None:
                 continue
             other = by_id.get(str(event[name]))
             if other is None or other.refusal:
-                own.remarks.append(f"{name} is not kept: the event {event[name]} is not imported")
+                own.remarks.append(
+                    f"{name} is dropped because the event {event[name]} is not imported"
+                )
             elif own.refusal:
-                other.remarks.append(f"{own.label} starts it after its {on}, and is not imported")
+                other.remarks.append(
+                    f"the upstream event {own.label}, which starts this job on {on}, is not imported"
+                )
             elif _leads_to(own.fields["name"], other.fields["name"], following):
-                own.remarks.append(f"{name} is not kept: {other.label} leads back to it")
+                own.remarks.append(
+                    f"{name} is dropped because chaining to {other.label} would create a cycle"
+                )
             else:
                 following.setdefault(own.fields["name"], set()).add(other.fields["name"])
                 _add_dependency(other.fields.setdefault("after", []), own.fields["name"], on)

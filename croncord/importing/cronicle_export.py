@@ -43,8 +43,8 @@ def read_export(text: str, name: str) -> Export:
     events: list[Record] = [row for row in pages.pop("schedule", []) if isinstance(row, dict)]
     if not events or not all("plugin" in row or "timing" in row for row in events):
         raise ConfigError(
-            f"{name} holds no events of Cronicle",
-            hint="Give what `control.sh export` wrote, or the answer of /api/app/get_schedule/v1.",
+            f"{name} contains no Cronicle events",
+            hint="Use the output of `control.sh export`, or the response from /api/app/get_schedule/v1.",
         )
     lists: dict[str, dict[str, Record]] = {
         key: {str(row.get("id")): row for row in rows if isinstance(row, dict)}
@@ -66,7 +66,7 @@ def _pages(text: str, name: str) -> tuple[dict[str, list[Any]], int]:
             continue
         record = json_of(value, name, number)
         if not isinstance(record, dict):
-            raise ConfigError(f"{name}, line {number} is no page of a list")
+            raise ConfigError(f"{name}, line {number} is not a valid Cronicle list record")
         entries = lists.setdefault(which, [])
         if page:
             items = record.get("items")

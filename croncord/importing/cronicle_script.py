@@ -33,23 +33,29 @@ def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], fo
     name = str(event.get("plugin") or "")
     runs_shell = "shell-plugin.js" in str(plugin.get("command")) if plugin else name == "shellplug"
     if not runs_shell:
-        raise Refused(f"it runs the plugin {name or '(none)'}; only shell scripts are imported")
+        raise Refused(
+            f"the event uses the plugin {name or '(none)'}; only shell scripts are imported"
+        )
     params = _params(event, plugin or {})
     script = params.pop("script", None)
     if not script:
-        raise Refused("it has no script")
+        raise Refused("the event has no script")
     fields["script"] = str(script)
     if is_on(params.pop("json", 0)):
-        found.remarks.append("JSON that its script prints is output like any other")
+        found.remarks.append(
+            "JSON that the script prints is not interpreted; it is stored as ordinary log lines"
+        )
     if is_on(params.pop("annotate", 0)):
-        found.remarks.append("lines of its output have no time before them")
+        found.remarks.append("log lines are not prefixed with a timestamp")
     _take_surroundings(plugin or {}, params, fields, found)
     used = set(_TOLD.findall(fields["script"]))
     if known := sorted(used & _VARIABLES.keys()):
         ours = ", ".join(_VARIABLES[variable] for variable in known)
-        found.remarks.append(f"its script reads {', '.join(known)}: here that is {ours}")
+        found.remarks.append(
+            f"the script reads {', '.join(known)}; in CronCord, use {ours} instead"
+        )
     if others := sorted(used - _VARIABLES.keys()):
-        found.remarks.append(f"its script reads {', '.join(others)}, which it does not find here")
+        found.remarks.append(f"the script reads {', '.join(others)}, which CronCord does not set")
 
 
 def _params(event: Record, plugin: Record) -> dict[str, Any]:
@@ -76,9 +82,13 @@ def _take_surroundings(
     if user:
         fields["user"] = "root" if user == "0" else user
         if fields["user"].isdecimal():
-            found.remarks.append(f"its user is the number {user}: give the job the user's name")
+            found.remarks.append(
+                f"the user is the numeric ID {user}; set the job's user to the username instead"
+            )
     if group:
-        found.remarks.append(f"its group {group} is not kept: it has the groups of its user")
+        found.remarks.append(
+            f"the group {group} is not imported: the job runs with the groups of its user"
+        )
     if plugin.get("cwd"):
         fields["working_directory"] = str(plugin["cwd"])
     own = plugin.get("env")
@@ -89,7 +99,7 @@ def _take_surroundings(
         text, unknown = _filled_in(_text(value), variables)
         if unknown:
             found.remarks.append(
-                f"the variable {name.upper()} is not kept: {text!r} names {unknown}"
+                f"the variable {name.upper()} is not imported: {text!r} refers to the unknown variable {unknown}"
             )
         else:
             variables[name.upper()] = text

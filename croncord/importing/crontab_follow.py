@@ -20,7 +20,10 @@ from croncord.importing.crontab_origin import (
 )
 from croncord.importing.plan import plan
 
-_ALL_GONE: Final = "its whole crontab is gone, as after a move; delete it if it is to end too"
+_ALL_GONE: Final = (
+    "the job's whole crontab is empty or missing, as is usual after a migration; "
+    "delete the job if you no longer need it"
+)
 
 Jobs = Mapping[str, Mapping[str, Any]]
 """Jobs as the API lists them, by name."""
@@ -86,7 +89,9 @@ def _create(item: ImportedLine, owner: str, current: Jobs, taken: set[str]) -> N
     assert item.spec is not None
     name = free_name(item.spec.name, owner, current, taken)
     if not name:
-        item.refusal = f"a job named {item.spec.name} exists that was not imported"
+        item.refusal = (
+            f"a job named {item.spec.name} already exists and was not created by an import"
+        )
         item.spec = None
         return
     taken.add(name)
@@ -103,11 +108,13 @@ def _stale(job: Known, crontab: Crontab, lines: Collection[ImportedLine]) -> Sta
     ]
     doubt = ""
     if not job.remembers:
-        doubt = "this crontab has no line for it; delete it, unless it is from another machine's"
+        doubt = "this crontab has no line for the job; delete the job unless it came from another host's crontab"
     elif crontab.place == UNNAMED:
-        doubt = "this crontab has no line for it, and nobody says whose it is (--user)"
+        doubt = (
+            "this crontab has no line for the job, but the crontab's owner is unknown (use --user)"
+        )
     elif refused:
-        doubt = f"line {refused[0]}, which is refused, may be its"
+        doubt = f"the job may belong to line {refused[0]}, which was rejected"
     elif all(item.is_setting for item in lines):
         doubt = _ALL_GONE
     return Stale(job.name, job.job["version"], doubt)

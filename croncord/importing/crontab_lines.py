@@ -100,7 +100,9 @@ def read_lines(
                 name = home.prefix + job["name"]
                 _take(item, {**job, "name": name, "paused": paused}, source)
                 if line.at_boot and not node:
-                    item.refusal = "it runs when its machine has started: say which node that is"
+                    item.refusal = (
+                        "an @reboot job needs a node: specify the node that the crontab comes from"
+                    )
                     item.spec = None
             found.append(item)
     return found

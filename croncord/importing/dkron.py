@@ -62,15 +62,17 @@ def read_dkron(data: bytes, *, name: str, timezone: str) -> list[Found]:
         or not all(isinstance(job, dict) and job.get("name") for job in jobs)
     ):
         raise ConfigError(
-            f"{name} holds no jobs of Dkron",
-            hint="Give the answer of /v1/jobs: curl http://dkron:8080/v1/jobs > jobs.json",
+            f"{name} contains no Dkron jobs",
+            hint="Use the response from /v1/jobs: curl http://dkron:8080/v1/jobs > jobs.json",
         )
     taken: set[str] = set()
     names = {str(job["name"]): free_name(str(job["name"]), taken, "2") for job in jobs}
     found = {str(job["name"]): _read(job, names, timezone) for job in jobs}
     for job_name, times in Counter(str(job["name"]) for job in jobs).items():
         if times > 1:
-            found[job_name].remarks.append(f"the file has it {times} times: the last one counts")
+            found[job_name].remarks.append(
+                f"the file defines this job {times} times; the last definition is used"
+            )
     while any(_check_parent(job, found) for job in jobs):
         pass  # a refusal passes on from parent to child
     return list(found.values())
@@ -102,39 +104,45 @@ def _read(job: Record, names: Mapping[str, str], timezone: str) -> Found:
 def _take_concurrency(job: Record, fields: dict[str, Any], found: Found) -> None:
     concurrency = str(job.get("concurrency") or "")
     if concurrency not in _OVERLAPS:
-        raise Refused(f"its concurrency is {concurrency!r}, which is not known")
+        raise Refused(f"unknown concurrency policy {concurrency!r}")
     fields["overlap"] = _OVERLAPS[concurrency]
     fields["misfire"] = {"policy": "skip"}
     if whole(job, "retries"):
         fields["retries"] = {"count": whole(job, "retries"), "delay_seconds": 0}
         found.remarks.append(
-            "retries follow at once: Dkron waits longer before each (see retries.delay_seconds)"
+            "retries start immediately, whereas Dkron uses an increasing delay (see retries.delay_seconds)"
         )
 
 
 def _remark(job: Record, found: Found) -> None:
     for name in sorted(table(job, "processors").keys() - {"log"}):
-        found.remarks.append(f"the processor {name} is not taken over: CronCord keeps the output")
+        found.remarks.append(
+            f"the processor {name} is not imported: CronCord stores the logs itself"
+        )
     if job.get("metadata"):
-        found.remarks.append("metadata is not taken over")
+        found.remarks.append("metadata is not imported")
     if job.get("ephemeral"):
-        found.remarks.append("it stays after its run: ephemeral is not known here")
+        found.remarks.append("ephemeral is not supported: the job is not deleted after it runs")
 
 
 def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
     executor = str(job.get("executor") or "")
     if executor != "shell":
-        raise Refused(f"its executor is {executor or '(none)'}; only shell is imported")
+        raise Refused(
+            f"the job uses the executor {executor or '(none)'}; only the shell executor is supported"
+        )
     config = table(job, "executor_config")
     odd = sorted(name for name in config.keys() - _CONFIG if config[name] not in ("", None))
     if odd:
-        raise Refused(f"its executor_config has {', '.join(odd)}, which cannot be kept")
+        raise Refused(f"executor_config has unsupported fields: {', '.join(odd)}")
     command = str(config.get("command") or "")
     if not command.strip():
-        raise Refused("it has no command")
+        raise Refused("the job has no command")
     fields["script"] = _script(command, config, found)
     if "ENV_JOB_NAME" in command:
-        found.remarks.append("it reads ENV_JOB_NAME: here that is CRONCORD_JOB")
+        found.remarks.append(
+            "the command reads ENV_JOB_NAME; in CronCord, use CRONCORD_JOB instead"
+        )
     if config.get("timeout"):
         seconds = go_seconds(str(config["timeout"]))
         if seconds:
@@ -147,7 +155,7 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
 def _take_surroundings(config: Record, fields: dict[str, Any], found: Found) -> None:
     environment = [pair for pair in str(config.get("env") or "").split(",") if pair.strip()]
     if any("=" not in pair for pair in environment):
-        raise Refused("its env is not NAME=value, separated by commas")
+        raise Refused("env must be a comma-separated list of NAME=value pairs")
     if environment:
         pairs = (pair.strip().partition("=") for pair in environment)
         fields["environment"] = {name: value for name, _, value in pairs}
@@ -157,14 +165,16 @@ def _take_surroundings(config: Record, fields: dict[str, Any], found: Found) -> 
     if user:
         fields["user"] = user
     if group:
-        found.remarks.append(f"its group {group} is not kept: it has the groups of its user")
+        found.remarks.append(
+            f"the group {group} is not imported: the job runs with the groups of its user"
+        )
 
 
 def _bytes(text: str) -> int:
     """Return how many bytes `512MB` are, 0 for no text. Raises Refused."""
     match = re.fullmatch(r"\s*([0-9]+(?:\.[0-9]*)?)([A-Z]*)\s*", text.upper())
     if text and (not match or match[2] not in _UNITS):
-        raise Refused(f"its mem_limit is {text!r}, not a size such as 512MB")
+        raise Refused(f"mem_limit must be a size such as 512MB, not {text!r}")
     return int(float(match[1]) * 1024 ** _UNITS[match[2]]) if match else 0
 
 
@@ -173,11 +183,11 @@ def _script(command: str, config: Record, found: Found) -> str:
         return f"#!/bin/sh\n{command}\n"
     words, operator = _words(command)
     if not words:
-        raise Refused("it has no command")
+        raise Refused("the job has no command")
     if operator:
         found.remarks.append(
-            f"Dkron ran it without a shell, as `{shlex.join(words)}`, and so does its job: what begins "
-            f"with `{operator}` never counted"
+            f"Dkron ran the command without a shell, as `{shlex.join(words)}`, and ignored everything "
+            f"from `{operator}` onward; the imported job does the same"
         )
     return f"#!/bin/sh\nexec {shlex.join(words)}\n"
 
@@ -190,7 +200,7 @@ def _words(command: str) -> tuple[list[str], str]:
     while position < len(command):
         piece = _PIECE.match(command, position)
         if piece is None:
-            raise Refused("its command has a quote or a bracket without its other half")
+            raise Refused("the command has an unmatched quote or bracket")
         position, kind, text = piece.end(), piece.lastgroup, piece[piece.lastgroup or 0]
         if kind == "operator":
             if text == ">" and word and word[0] in "0123456789":
@@ -220,7 +230,7 @@ def _take_schedule(
     parent = str(job.get("parent_job") or "")
     if parent:
         if parent not in names:
-            raise Refused(f"it runs after {parent}, which is not in the file")
+            raise Refused(f"the job depends on {parent}, which is not in the file")
         fields["after"] = [{"job": names[parent], "on": "success"}]
         fields["schedule"] = ["@manual"]
         return
@@ -232,8 +242,8 @@ def _take_schedule(
         found.remarks.append(kept.remark)
     if by_server and own_zone != timezone and isinstance(kept.times, WallTimes):
         found.remarks.append(
-            f"Dkron runs {schedule} by its server's clock, whatever the job's timezone {own_zone} says: "
-            f"here that is {timezone} (--tz)"
+            f"Dkron runs {schedule} in the server's time zone and ignores the job's time zone {own_zone}; "
+            f"the imported job uses {timezone} (--tz)"
         )
     fields |= {"schedule": [kept.expression], "timezone": kept.timezone, "dst": "every"}
     start, end = _instant(job, "starts_at"), _instant(job, "expires_at")
@@ -252,7 +262,7 @@ def _instant(job: Record, name: str) -> datetime | None:
     try:
         moment = datetime.fromisoformat(str(value))
     except ValueError:
-        raise Refused(f"its {name} is {value!r}, not a time") from None
+        raise Refused(f"{name} must be a timestamp, not {value!r}") from None
     return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).astimezone(UTC)
 
 
@@ -267,15 +277,19 @@ def _take_target(job: Record, fields: dict[str, Any], found: Found) -> None:
         if tag not in _OWN_TAGS or _OWN_TAGS[tag] not in (value, None):
             labels[str(tag)] = value
     if counts and min(counts) != 1:
-        raise Refused(f"it runs on {min(counts)} of the nodes with its tags; here on one or on all")
+        raise Refused(
+            f"the job runs on {min(counts)} of the matching nodes, but CronCord supports only one node or all"
+        )
     target: dict[str, Any] = {"labels": labels} if labels else {}
     target["every_node"] = not counts
     fields["target"] = target
     if labels:
         wanted = " ".join(f"--label {tag}={value}" for tag, value in labels.items())
-        found.remarks.append(f"it runs on machines with these labels: serve {wanted}")
+        found.remarks.append(
+            f"the job runs only on nodes with matching labels; start them with: serve {wanted}"
+        )
     if "server" in tags:
-        found.remarks.append("the tag server is left out: here every node is one")
+        found.remarks.append("the server tag is ignored: CronCord treats every node as a server")
 
 
 def _check_parent(job: Record, found: Mapping[str, Found]) -> bool:
@@ -283,6 +297,6 @@ def _check_parent(job: Record, found: Mapping[str, Found]) -> bool:
     own, parent = found[str(job["name"])], found.get(str(job.get("parent_job") or ""))
     if parent is None or not parent.refusal or own.refusal:
         return False
-    own.refusal = f"it runs after {parent.label}, which is not imported"
+    own.refusal = f"the job depends on {parent.label}, which is not imported"
     own.fields = {}
     return True

@@ -72,14 +72,16 @@ def read_schedule(text: str, timezone: str) -> Kept:
     if word == "@every":
         seconds = go_seconds(rest)
         if seconds < 1 or seconds != int(seconds):
-            raise Refused(f"@every {rest}: only whole seconds are kept")
+            raise Refused(
+                f"@every {rest}: the interval must be a whole number of seconds, at least 1"
+            )
         remark = "@every counts from the import, not from the start of the old scheduler"
         return Kept(f"@every {int(seconds)}s", timezone, None, remark)
     if word in ("@at", "@after"):
         return _once(word, rest, timezone)
     if text.startswith("@"):
         if text not in _WORDS:
-            raise Refused(f"the schedule {text} is not known")
+            raise Refused(f"unknown schedule {text}")
         text = _WORDS[text]
     return _cron(text, timezone)
 
@@ -91,9 +93,13 @@ def _once(word: str, rest: str, timezone: str) -> Kept:
         if at.tzinfo is None:
             raise ValueError  # noqa: TRY301 - told below like any other wrong time
     except ValueError:
-        raise Refused(f"{word} {rest}: {moment!r} is not a time with its zone") from None
+        raise Refused(f"{word} {rest}: {moment!r} is not a timestamp with a UTC offset") from None
     told = at.astimezone(UTC).isoformat().replace("+00:00", "Z")
-    remark = f"the grace {grace.lstrip('<')} is left to the misfire policy" if grace else ""
+    remark = (
+        f"the grace period {grace.lstrip('<')} is not imported; the misfire policy applies instead"
+        if grace
+        else ""
+    )
     return Kept(f"@at {told}", timezone, Once(at), remark)
 
 
@@ -115,7 +121,7 @@ def _cron(text: str, timezone: str) -> Kept:
     try:
         zone = zone_info(timezone)
     except ScheduleError as error:
-        raise Refused(f"its timezone: {error.message}") from None
+        raise Refused(f"timezone: {error.message}") from None
     sets, stars = [], []
     for column, (low, high) in zip(columns, _FIELDS, strict=True):
         numbers, is_star = _numbers(column, low, high)
@@ -146,7 +152,7 @@ def _numbers(column: str, low: int, high: int) -> tuple[frozenset[int], bool]:
     for item in column.split(","):
         match = _ITEM.fullmatch(item)
         if not match:
-            raise Refused(f"{item!r} in its schedule is not understood")
+            raise Refused(f"cannot parse {item!r} in the schedule")
         step = int(match[3] or 1)
         if match[1] in ("*", "?"):
             first, last = low, high
@@ -155,7 +161,7 @@ def _numbers(column: str, low: int, high: int) -> tuple[frozenset[int], bool]:
             first = _number(match[1], high)
             last = _number(match[2], high) if match[2] else (high if match[3] else first)
         if step < 1 or not low <= first <= last <= high:
-            raise Refused(f"{item!r} in its schedule is not within {low} to {high}")
+            raise Refused(f"{item!r} in the schedule is outside the range {low} to {high}")
         found.update(range(first, last + 1, step))
     return frozenset(found), is_star
 
@@ -165,5 +171,5 @@ def _number(text: str, high: int) -> int:
         return int(text)
     names = {12: _MONTHS, 6: _WEEKDAYS}.get(high, ())
     if text not in names:
-        raise Refused(f"{text!r} in its schedule is no number")
+        raise Refused(f"{text!r} in the schedule is not a number")
     return names.index(text) + (high == 12)

@@ -68,9 +68,9 @@ def whole(fields: Mapping[str, Any], name: str, default: int = 0) -> int:
     try:
         number = int(value)
     except (TypeError, ValueError, OverflowError):
-        raise Refused(f"{name} is {value!r}, not a number") from None
+        raise Refused(f"{name} must be a number, not {value!r}") from None
     if number < 0 or number != float(value):
-        raise Refused(f"{name} is {value!r}, not a whole number from 0 on")
+        raise Refused(f"{name} must be a non-negative integer, not {value!r}")
     return number
 
 
@@ -78,7 +78,7 @@ def table(fields: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     """Return an object that a job may have. Raises Refused."""
     value = fields.get(name) or {}
     if not isinstance(value, dict):
-        raise Refused(f"its {name} is {value!r}, not an object")
+        raise Refused(f"{name} must be an object, not {value!r}")
     return value
 
 
@@ -91,9 +91,11 @@ def json_of(text: str, name: str, line: int = 1) -> Any:
     except ValueError as error:
         why = f"line {line}: {error}"
     except RecursionError:
-        why = "it is nested too deeply"
-    raise ConfigError(f"{name} is not JSON: {why}", hint="Is the file whole? Export it again.")
+        why = "the data is nested too deeply"
+    raise ConfigError(
+        f"{name} is not valid JSON: {why}", hint="The file may be incomplete. Export it again."
+    )
 
 
 def _no_number(text: str) -> NoReturn:
-    raise ValueError(f"{text} is no number")
+    raise ValueError(f"{text} is not a valid number")

@@ -97,10 +97,14 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
         if job is None:
             item.change = "create"
         elif source := (job.get("origin") or {}).get("crontab"):
-            item.refusal = f"a job named {item.spec.name} exists that came from {source}"
+            item.refusal = (
+                f"a job named {item.spec.name} already exists and was imported from {source}"
+            )
             item.spec = None
         elif not is_imported(job):
-            item.refusal = f"a job named {item.spec.name} exists that was not imported"
+            item.refusal = (
+                f"a job named {item.spec.name} already exists and was not created by an import"
+            )
             item.spec = None
         else:
             item.change, item.spec, item.version = merged(item.spec, item.told_of(job), job)

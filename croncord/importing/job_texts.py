@@ -29,8 +29,8 @@ def kind_of(text: str) -> TextKind:
         return "toml"
     if _YAML.match(text):
         raise ConfigError(
-            "it is YAML, which is read on the command line only",
-            hint="croncord job apply -f FILE, or write it as TOML or JSON.",
+            "YAML job files are supported only by the CLI",
+            hint="Run `croncord job apply -f FILE`, or convert the file to TOML or JSON.",
         )
     return "system-crontab" if _AS_ROOT.search(text) else "crontab"
 
@@ -56,9 +56,9 @@ def parse(text: str, kind: str) -> Any:
             return tomllib.loads(text)
         return json.loads(text, object_pairs_hook=_once, parse_constant=_no_number)
     except RecursionError:
-        raise ValueError("it is nested too deeply") from None
+        raise ValueError("the data is nested too deeply") from None
     except OverflowError:
-        raise ValueError("it names a character that does not exist") from None
+        raise ValueError("an escape sequence refers to an invalid Unicode character") from None
 
 
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
@@ -67,14 +67,14 @@ def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     if isinstance(jobs, dict) and "jobs" in jobs:
         if others := [other for other in jobs if other != "jobs"]:
             raise ConfigError(
-                f"{name}: {others[0]!r} is not known beside `jobs`",
-                hint="Leave it out; what is said of a job stands within that job.",
+                f"{name}: unknown top-level key {others[0]!r} next to `jobs`",
+                hint="Remove the key, or move it into the job that it applies to.",
             )
         jobs = jobs["jobs"]
     if not isinstance(jobs, list) or not all(isinstance(job, dict) for job in jobs):
         raise ConfigError(
-            f"{name} describes no jobs",
-            hint="It needs `[[jobs]]` tables, or a list named `jobs`; `croncord job export` shows the form.",
+            f"{name} defines no jobs",
+            hint="Add `[[jobs]]` tables or a list named `jobs`. Run `croncord job export` to see the format.",
         )
     return jobs
 
@@ -84,10 +84,10 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
         twice = next(name for name, n in Counter(name for name, _ in pairs).items() if n > 1)
-        place = f", in {fields['name']!r}" if "name" in fields else ""
-        raise ValueError(f"{twice!r} stands twice{place}")
+        place = f" in {fields['name']!r}" if "name" in fields else ""
+        raise ValueError(f"duplicate key {twice!r}{place}")
     return fields
 
 
 def _no_number(text: str) -> Any:
-    raise ValueError(f"{text} is no number of JSON")
+    raise ValueError(f"{text} is not a valid JSON number")

@@ -52,7 +52,7 @@ def plan(
     names = [spec.name for spec in wanted]
     twice = [name for name, times in Counter(names).items() if times > 1]
     if twice:
-        raise Invalid([FieldError("name", f"{name} is described twice") for name in twice])
+        raise Invalid([FieldError("name", f"{name} is defined twice") for name in twice])
     changes = [_change(spec, current.get(spec.name)) for spec in wanted]
     if prune:
         surplus = sorted(current.keys() - set(names))

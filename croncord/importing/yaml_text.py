@@ -37,14 +37,16 @@ def parse_yaml(text: str) -> Any:
     except ImportError:
         raise ConfigError(
             "reading YAML needs PyYAML, which is not installed",
-            hint=f"{sys.prefix}/bin/pip install 'croncord[yaml]', or write TOML or JSON.",
+            hint=f"Run `{sys.prefix}/bin/pip install 'croncord[yaml]'`, or use TOML or JSON.",
         ) from None
     try:
         root = yaml.compose(text, Loader=yaml.BaseLoader)
         if root is None:
             return None
         if _size(root, {}) > VALUES_MAX:
-            raise ValueError(f"it holds more than {VALUES_MAX:,} values, aliases counted each time")
+            raise ValueError(
+                f"the file has more than {VALUES_MAX:,} values after expanding aliases"
+            )
         return _value(root)
     except yaml.MarkedYAMLError as error:
         raise ValueError(_told(error, text)) from None
@@ -60,7 +62,7 @@ def _told(error: Any, text: str) -> str:
     if _UNQUOTED.search(line):
         return f'line {mark.line + 1}: put the value in quotes, as in schedule: "*/5 * * * *"'
     if line.lstrip(" ").startswith("\t"):
-        return f"line {mark.line + 1}: indent it with spaces, not with tabs"
+        return f"line {mark.line + 1}: indent with spaces, not tabs"
     return f"line {mark.line + 1}: {error.problem or error.context}"
 
 
@@ -74,7 +76,9 @@ def _size(node: Any, known: dict[int, int]) -> int:
 
 def _value(node: Any) -> Any:
     if node.tag not in _TAGS:
-        raise ValueError(f"line {node.start_mark.line + 1}: tags such as {node.tag!r} are not read")
+        raise ValueError(
+            f"line {node.start_mark.line + 1}: tags such as {node.tag!r} are not supported"
+        )
     if node.id == "sequence":
         return [_value(item) for item in node.value]
     if node.id == "mapping":
@@ -87,9 +91,9 @@ def _mapping(node: Any) -> dict[str, Any]:
     for key, value in node.value:
         line = key.start_mark.line + 1
         if key.id != "scalar":
-            raise ValueError(f"line {line}: a name must be text")
+            raise ValueError(f"line {line}: a key must be a string")
         if key.value in made:
-            raise ValueError(f"line {line}: {key.value!r} stands here twice")
+            raise ValueError(f"line {line}: duplicate key {key.value!r}")
         made[key.value] = _value(value)
     return made
 
