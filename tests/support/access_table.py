@@ -1,6 +1,6 @@
 """Who may do what over the API: each call stands here with what each kind of caller gets.
 
-`tests/unit/web/test_reach.py` tries every line, and `docs/security.md` shows the table:
+`tests/unit/web/test_reach.py` tries every line, and `docs/access-control.md` shows the table:
 
     python tests/support/access_table.py
 """
@@ -37,7 +37,7 @@ class Row(NamedTuple):
 
 ROWS = (
     Row(
-        "look at what is in reach: jobs, runs, output, events, the audit trail; nodes, the cluster, calendars; save views",
+        "List accessible jobs, runs, logs, events and audit entries; view nodes, the cluster and calendars; save views",
         "✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓",
         """
         GET /metrics
@@ -66,7 +66,7 @@ ROWS = (
         """,
     ),
     Row(
-        "look at one job, its versions, runs and their output",
+        "View a job and its versions, runs and logs",
         "✓ ✓ ✓ ✓/404 ✓/404 ✓ ✓ ✓ ✓/404 ✓",
         """
         GET /api/v1/jobs/{job}
@@ -81,7 +81,7 @@ ROWS = (
         """,
     ),
     Row(
-        "start, pause, resume and back-fill a job, give it secret addresses; kill, repeat, approve and resolve a run",
+        "Start, pause, resume and backfill a job; manage its webhooks and ping URLs; kill, rerun, approve and resolve its runs",
         "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
         """
         POST /api/v1/jobs/{job}/pause
@@ -101,7 +101,7 @@ ROWS = (
         """,
     ),
     Row(
-        "change and delete a job",
+        "Edit and delete a job",
         "– ✓ ✓ – ✓/404 ✓/– – – ✓/404 ✓",
         """
         PUT /api/v1/jobs/{job}
@@ -112,22 +112,22 @@ ROWS = (
         """,
     ),
     Row(
-        "create a job",
+        "Create a job",
         "– ✓ ✓ – ✓/– ✓/– – – ✓/– ✓",
         "POST /api/v1/jobs",
     ),
     Row(
-        "try a script before a job is saved with it",
+        "Start a test run of an unsaved script",
         "– ✓ ✓ – ✓/– ✓/– – – – ✓",
         "POST /api/v1/jobs:try",
     ),
     Row(
-        "import jobs, each as if it were created or changed by hand",
+        "Import jobs (each job requires permission to create or edit it)",
         "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
         "POST /api/v1/jobs:import",
     ),
     Row(
-        "see the names of secrets and channels that jobs in reach may use",
+        "List the names of the secrets and channels that accessible jobs can use",
         "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
         """
         GET /api/v1/secrets
@@ -135,7 +135,7 @@ ROWS = (
         """,
     ),
     Row(
-        "change calendars",
+        "Create, edit and delete calendars",
         "– ✓ ✓ – – – – – – ✓",
         """
         PUT /api/v1/calendars/{calendar}
@@ -144,12 +144,12 @@ ROWS = (
         """,
     ),
     Row(
-        "change one's own password, with the present one",
+        "Change your own password (requires the current password)",
         "✓ ✓ ✓ ✓ ✓ ✓ – – – –",
         "PUT /api/v1/users/{name}/password",
     ),
     Row(
-        "change users, tokens, sessions, secrets, channels, nodes and the cluster; back it up",
+        "Manage users, tokens, sessions, secrets, channels, nodes and the cluster; create backups",
         "– – ✓ – – – – – – –",
         """
         PUT /api/v1/cluster/label-limits
@@ -207,7 +207,7 @@ def answer(caller, call, tag="team-a"):
 
 def table():
     """Return the table as Markdown."""
-    lines = [["", *CALLERS], ["---", *[":-:"] * len(CALLERS)]]
+    lines = [["Action", *CALLERS], ["---", *[":-:"] * len(CALLERS)]]
     lines += [[row.what, *(cell.replace("/", " / ") for cell in row.may.split())] for row in ROWS]
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
 
