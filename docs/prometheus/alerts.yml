@@ -1,11 +1,12 @@
-# Example alert rules for CronCord. Take what you need; see docs/operations.md, "Watching".
+# Example alert rules for CronCord. Copy the rules that you need. See docs/monitoring.md.
 #
-# Every node tells the same about the cluster, so expressions take the highest value per Prometheus
-# job, or ask the leader only. `job` is Prometheus' own label, one per cluster; a job of CronCord is
-# in `job_name`.
+# Every node reports the same cluster-wide metrics, so the expressions either take the maximum per
+# cluster or use only the leader's value. The `job` label is the Prometheus scrape job (one per
+# cluster). The name of a CronCord job is in the `job_name` label.
 #
-# `increase` compares two samples, so it does not see what a node counted before its first one: that is
-# what was missed while all nodes were away. `… unless … process_start_time_seconds …` adds it.
+# `increase` needs two samples, so it ignores events that a node counted before its first scrape, such
+# as runs that were missed while all nodes were down. The `unless … process_start_time_seconds` clauses
+# cover these events.
 groups:
   - name: croncord
     rules:
@@ -14,8 +15,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: CronCord has no leader; nothing new starts
-          description: No node knows a leader. A majority of the voters must run and reach each other.
+          summary: CronCord has no leader, so no new runs can start
+          description: No node reports a leader. A majority of the voters must be up and able to reach each other.
 
       - alert: CronCordNotScraped
         expr: >-
@@ -24,14 +25,14 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No node of CronCord answers Prometheus
+          summary: Prometheus cannot scrape any CronCord node
 
       - alert: CronCordNodeDown
         expr: croncord_node_up == 0 and on (job, instance) croncord_is_leader == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.name }} does not answer the leader
+          summary: Node {{ $labels.name }} is unreachable from the leader
 
       - alert: CronCordOneLossAway
         expr: >-
@@ -40,14 +41,14 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: One more voter lost and CronCord can agree on nothing
+          summary: CronCord will lose quorum if one more voter fails
 
       - alert: CronCordSchedulingLate
         expr: max by (job) (croncord_scheduling_lag_seconds) > 30
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A tick was due {{ $value | humanizeDuration }} ago and nothing is decided about it
+          summary: A run was due {{ $value | humanizeDuration }} ago, but the leader has not scheduled it
 
       - alert: CronCordTickMissed
         expr: >-
@@ -57,7 +58,7 @@ groups:
           unless on (job, instance) time() - process_start_time_seconds > 600)
         labels: {severity: warning}
         annotations:
-          summary: Ticks were due and could not be launched in their window
+          summary: Scheduled runs were missed because they could not start in time
 
       - alert: CronCordRunLost
         expr: >-
@@ -67,7 +68,7 @@ groups:
           unless on (job, instance) time() - process_start_time_seconds > 600)
         labels: {severity: warning}
         annotations:
-          summary: A node went silent while it ran something; look at the runs in state lost
+          summary: Runs were lost because their node became unreachable; check their results
 
       - alert: CronCordJobFailing
         expr: max by (job, job_name) (croncord_job_consecutive_failures) >= 3
@@ -75,7 +76,7 @@ groups:
         annotations:
           summary: Job {{ $labels.job_name }} failed {{ $value }} times in a row
 
-      # A rule per rhythm: this one is for jobs that should succeed once a day.
+      # Add one rule per schedule interval. This rule is for jobs that should succeed once a day.
       - alert: CronCordNoSuccess
         expr: >-
           time() - max by (job, job_name)
@@ -92,7 +93,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The clock of {{ $labels.name }} is {{ $value }} s from the leader's
+          summary: The clock of {{ $labels.name }} is {{ $value }} s off from the leader's clock
 
       - alert: CronCordDiskFilling
         expr: >-
@@ -101,7 +102,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The disk of {{ $labels.name }} has {{ $value | humanizePercentage }} left
+          summary: The disk of {{ $labels.name }} has {{ $value | humanizePercentage }} free space left
 
       - alert: CronCordDiskSlow
         expr: >-
@@ -109,14 +110,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Flushing the journal takes {{ $value | humanizeDuration }} on {{ $labels.instance }}
+          summary: Flushing the Raft journal to disk takes {{ $value | humanizeDuration }} on {{ $labels.instance }}
 
       - alert: CronCordCopiesMissing
         expr: croncord_output_copies_missing > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} lacks {{ $value }} copies of output that it should have'
+          summary: '{{ $labels.instance }} is missing {{ $value }} run log replicas'
 
       - alert: CronCordOutputDropped
         expr: >-
@@ -125,25 +126,25 @@ groups:
           unless on (job, instance) time() - process_start_time_seconds > 3600
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} had no room for output and dropped some'
+          summary: '{{ $labels.instance }} dropped run logs because it ran out of space for them'
 
       - alert: CronCordOutputDamaged
         expr: croncord_output_damaged > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} found damaged output and could not mend it from a copy'
+          summary: '{{ $labels.instance }} has corrupted run logs that it could not repair from a replica'
 
       - alert: CronCordNoticesWaiting
         expr: max by (job) (croncord_notifications_pending) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} notices wait; some have waited for a quarter of an hour or keep coming'
+          summary: '{{ $value }} notifications are pending, and the queue has not been empty for 15 minutes'
 
       - alert: CronCordCertificateEnds
         expr: croncord_certificate_expires_seconds < 14 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}

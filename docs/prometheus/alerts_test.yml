@@ -1,10 +1,10 @@
-# `promtool test rules docs/prometheus/alerts_test.yml` tries the rules on made-up series.
+# Unit tests for the alert rules. Run them with `promtool test rules docs/prometheus/alerts_test.yml`.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
-      # a leads and says that n3 is down; b is behind and still says that it is up.
+      # Instance a is the leader and reports n3 as down. Instance b lags and still reports n3 as up.
       - {series: 'croncord_is_leader{job="c", instance="a"}', values: 1x20}
       - {series: 'croncord_is_leader{job="c", instance="b"}', values: 0x20}
       - {series: 'croncord_has_leader{job="c", instance="a"}', values: 1x20}
@@ -31,28 +31,28 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c, instance: a, name: n3}
-            exp_annotations: {summary: Node n3 does not answer the leader}
+            exp_annotations: {summary: Node n3 is unreachable from the leader}
       - alertname: CronCordOneLossAway
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c, instance: a}
-            exp_annotations: {summary: One more voter lost and CronCord can agree on nothing}
+            exp_annotations: {summary: CronCord will lose quorum if one more voter fails}
       - alertname: CronCordDiskFilling
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c, instance: a, name: n1}
-            exp_annotations: {summary: The disk of n1 has 5% left}
+            exp_annotations: {summary: The disk of n1 has 5% free space left}
       - alertname: CronCordClockOff
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c, instance: a, name: n2}
-            exp_annotations: {summary: The clock of n2 is 0.8 s from the leader's}
+            exp_annotations: {summary: The clock of n2 is 0.8 s off from the leader's clock}
       - {alertname: CronCordTickMissed, eval_time: 10m, exp_alerts: []}
       - alertname: CronCordTickMissed
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c}
-            exp_annotations: {summary: Ticks were due and could not be launched in their window}
+            exp_annotations: {summary: Scheduled runs were missed because they could not start in time}
       - alertname: CronCordJobFailing
         eval_time: 15m
         exp_alerts:
@@ -64,8 +64,9 @@ tests:
           - exp_labels: {severity: warning, job: c, job_name: backup}
             exp_annotations: {summary: Job backup last succeeded 1d 2h 13m 20s ago}
 
-  # What a node had counted before it was first asked. c: all its nodes were away for minutes, d: for longer,
-  # and each missed and lost as many as it had shown before. e: only Prometheus was away.
+  # Events that a node counted before its first scrape. All nodes of cluster c were down for a few minutes,
+  # and those of cluster d for longer. After the restart, their counters have the same values as before.
+  # Cluster e stayed up, and only Prometheus was down.
   - interval: 1m
     input_series:
       - {series: 'croncord_runs_ended_total{job="c", instance="a", state="missed"}', values: 1x10 _x4 1x20}
@@ -81,23 +82,23 @@ tests:
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, job: c}
-            exp_annotations: {summary: Ticks were due and could not be launched in their window}
+            exp_annotations: {summary: Scheduled runs were missed because they could not start in time}
           - exp_labels: {severity: warning, job: d}
-            exp_annotations: {summary: Ticks were due and could not be launched in their window}
+            exp_annotations: {summary: Scheduled runs were missed because they could not start in time}
       - alertname: CronCordRunLost
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, job: c}
-            exp_annotations: {summary: A node went silent while it ran something; look at the runs in state lost}
+            exp_annotations: {summary: Runs were lost because their node became unreachable; check their results}
       - alertname: CronCordOutputDropped
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, job: d, instance: a}
-            exp_annotations: {summary: a had no room for output and dropped some}
+            exp_annotations: {summary: a dropped run logs because it ran out of space for them}
       - {alertname: CronCordTickMissed, eval_time: 30m, exp_alerts: []}
       - {alertname: CronCordRunLost, eval_time: 30m, exp_alerts: []}
 
-  # One cluster of two is silent.
+  # One of two clusters is unreachable.
   - interval: 1m
     input_series:
       - {series: 'up{job="c", instance="a"}', values: 1x5 0x20}
@@ -112,4 +113,4 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: critical, job: c}
-            exp_annotations: {summary: No node of CronCord answers Prometheus}
+            exp_annotations: {summary: Prometheus cannot scrape any CronCord node}
