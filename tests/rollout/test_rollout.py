@@ -203,7 +203,7 @@ def test_the_cluster_secret_is_changed_step_by_step_and_no_other_way(cluster, ne
     ):
         recap = cluster.play("site.yml", wheel=next_wheel, **step)
         assert (recap.failed, recap.unreachable) == (0, 0), recap.output
-        assert "All is well" in cluster.ssh(first, "croncord cluster status")
+        assert "Healthy" in cluster.ssh(first, "croncord cluster status")
     for host in cluster.hosts:
         assert cluster.ssh(host, "cat /etc/croncord/*secret").strip() == new
     recap = cluster.play("site.yml", wheel=next_wheel)

@@ -3,6 +3,7 @@
 The tests build on each other and run in the order in which they stand here.
 """
 
+import re
 import subprocess
 import sys
 
@@ -42,7 +43,8 @@ def members(lab):
     """Return the nodes that the first host knows, and see that the old job is there and all is well."""
     first = lab.hosts[0]
     assert lab.get(first, "/api/v1/jobs/old")["name"] == "old"
-    wait_for(lambda: "All is well" in lab.ssh(first, "croncord cluster status"), 60, "health")
+    healthy = re.compile("Healthy|All is well")  # the second is from releases before 0.4.0
+    wait_for(lambda: healthy.search(lab.ssh(first, "croncord cluster status")), 60, "health")
     return [node["name"] for node in lab.get(first, "/api/v1/nodes")["items"]]
 
 

@@ -1,5 +1,7 @@
 """Certificates by the role: a running cluster moves to TLS, its certificates are renewed, it moves back."""
 
+import re
+
 import pytest
 from ssh_hosts import wait_for
 
@@ -30,7 +32,9 @@ def serial(lab, host):
 
 
 def reloads(lab, host):
-    said = "journalctl -u croncord | grep -c 'new connections use the certificate' || true"
+    # The second wording is that of releases before 0.4.0.
+    reloaded = "reloaded the TLS certificate|new connections use the certificate"
+    said = f"journalctl -u croncord | grep -cE '{reloaded}' || true"
     return int(lab.ssh(host, said))
 
 
@@ -51,7 +55,7 @@ def test_it_moves_to_tls_by_two_runs_and_each_is_idempotent(plain, wheel):
     for host in plain.hosts:
         urls = {node["http"] for node in plain.get(host, "/api/v1/nodes")["items"]}
         assert urls == {plain.url(each) for each in plain.hosts}
-        assert "All is well" in plain.ssh(host, "croncord cluster status")
+        assert re.search("Healthy|All is well", plain.ssh(host, "croncord cluster status"))
 
 
 def test_keys_are_each_hosts_own_and_the_authoritys_key_is_on_no_host(plain):

@@ -41,8 +41,8 @@
         argv: "{{ croncord_node + ['remove', croncord_name] + (['--force'] if croncord_force | bool else []) }}"
       throttle: 1
       register: croncord_left
-      # Older releases print "runs in hand", newer ones "active run" or "active runs".
-      until: croncord_left.stderr is not search('runs in hand|active run')
+      # The wording depends on the cluster feature level: "runs in hand" below 4, "active runs" from 4.
+      until: croncord_left.stderr is not search('runs in hand|active runs')
       retries: "{{ croncord_drain_seconds | int // 5 }}"
       delay: 5
       changed_when: true
