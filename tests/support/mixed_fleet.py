@@ -26,6 +26,11 @@ OUTPUT = [str(number) for number in range(1, 3001)]
 """What the long script writes once it may end."""
 ON_TIME_RUNS = 4
 """So many scheduled runs in a row must start within their own second, in each phase."""
+NEEDS_UPGRADE = re.compile(
+    r"could not decide.*This needs.*"  # releases up to 0.3.0
+    r"|(?:scheduling failed|could not commit|could not schedule).*This feature needs.*"
+)
+"""What a leader logs when it plans something that the cluster feature level does not allow."""
 
 
 def jobs(witness: Path, flag: Path) -> list[dict]:
@@ -118,7 +123,7 @@ class MixedFleet(Fleet):
 
         def has_series() -> bool:
             for node in self.alive():
-                assert not re.findall(r"could not decide.*This needs.*", node.log.read_text())
+                assert not NEEDS_UPGRADE.findall(node.log.read_text())
             self.lead(*leaders)
             starts = dict(self._launches())
             on_time = {
