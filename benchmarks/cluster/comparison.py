@@ -38,6 +38,17 @@ CALM_SECONDS_MAX = 60
 CYCLE = 10
 """Jobs that are due every ten seconds, one of them each second."""
 
+# The labels of the table in docs/performance.md.
+BARE_SPAWN = "Bare spawn"
+START_DELAY = "Median start delay of a job that runs every second"
+FAILOVER_TIME = "Time from killing the leader to the next script start"
+NEVER_STARTED = (
+    "Scheduled runs that never started, "
+    f"of those due in the {WATCHED_SECONDS:g} s after killing the leader"
+)
+MANUAL_RUN = "time from a manual run request at the leader to the script start"
+TIMES = "\N{MULTIPLICATION SIGN}"
+
 ByHand = Callable[[Path], Callable[[], object]]
 """Takes a script, and returns what starts it once."""
 
@@ -167,8 +178,8 @@ class Table:
         for who, (_, witness) in files.items():
             began = at_once.all_starts(witness, self._wanted.calls)
             took = [1000 * (it.at - then) for it, then in zip(began, called[who], strict=True)]
-            text = f"{_median(took)}, {share(took, 0.9):.1f} ms"
-            self.put("*Run now* to the script: median, 9 of 10 within", who, text)
+            self.put(f"Median {MANUAL_RUN}", who, _median(took))
+            self.put(f"90th percentile {MANUAL_RUN}", who, f"{share(took, 0.9):.1f} ms")
 
     def bursts(self, who: str, burst: Callable[[Path, int], Sequence[Start]]) -> None:
         """Measure each burst beside a bare one."""
@@ -179,9 +190,9 @@ class Table:
                 _wait_until_calm()
                 bares.append(_last(at_once.bare(place, count)))
                 ratios.append(_last(burst(place, count)) / bares[-1])
-            row = f"{count} due at once, last start"
-            self.put(row, "bare spawn", f"{_span(bares)} s")
-            self.put(row, who, f"{_span(ratios)} times the bare spawn")
+            row = f"Time to start {count:,} jobs that are due at once, relative to a bare spawn"
+            self.put(row, BARE_SPAWN, f"1{TIMES} ({_span(bares)} s)")
+            self.put(row, who, f"{_span(ratios)}{TIMES}")
 
     def cluster(self, who: str, cluster: Cluster) -> None:
         """Measure what it does by its schedule."""
@@ -191,10 +202,10 @@ class Table:
         time.sleep(5)
         settled = time.time()
         time.sleep(wanted.seconds)
-        self.put("one tick a second, late by (median)", who, _median(cluster.late(place, settled)))
+        self.put(START_DELAY, who, _median(cluster.late(place, settled)))
         seconds, missing = zip(*(cluster.fail(place) for _ in range(wanted.kills)), strict=True)
-        text = f"{_span(seconds)} s, {sum(missing)} of {round(wanted.kills * WATCHED_SECONDS)} left out"
-        self.put("leader killed, next start", who, text)
+        self.put(FAILOVER_TIME, who, f"{_span(seconds)} s")
+        self.put(NEVER_STARTED, who, f"{sum(missing)} of {round(wanted.kills * WATCHED_SECONDS)}")
 
     def bare(self) -> None:
         """Measure how late a tick is at least."""
@@ -206,11 +217,11 @@ class Table:
         stop.set()
         spawning.join()
         late = [start.late_ms for start in starts(witness)]
-        self.put("one tick a second, late by (median)", "bare spawn", _median(late))
+        self.put(START_DELAY, BARE_SPAWN, _median(late))
 
     def text(self) -> str:
         """Return it in Markdown."""
-        lines = [["", *self._who], ["---"] * (len(self._who) + 1)]
+        lines = [["Measurement", *self._who], ["---"] * (len(self._who) + 1)]
         lines += [
             [row, *(cells.get(who, "") for who in self._who)] for row, cells in self._rows.items()
         ]
@@ -222,7 +233,7 @@ def _wait_until_calm() -> None:
     for _ in range(CALM_SECONDS_MAX):
         if psutil.cpu_percent(1) < CALM_PERCENT:
             return
-    say("the machine does not come to rest: the next ratio is too small")
+    say("the host is not idle, so the next ratio will be too low")
 
 
 def _last(found: Sequence[Start]) -> float:
@@ -270,14 +281,14 @@ def main() -> None:
             }
             if wanted.dkron:
                 contestants["Dkron"] = stack.enter_context(_dkron(wanted.dkron)).by_hand
-            table.by_hand(contestants | {"bare spawn": lambda script: partial(spawn, script, "0")})
+            table.by_hand(contestants | {BARE_SPAWN: lambda script: partial(spawn, script, "0")})
         with fleet() as nodes:
             table.cluster("CronCord", CronCord(nodes))
         if wanted.dkron:
             with _dkron(wanted.dkron) as cluster:
                 table.cluster("Dkron", cluster)
         if can_run():
-            table.bursts("the system's cron", at_once.cron)
+            table.bursts("System cron", at_once.cron)
         table.bare()
     say(f"\n{machine()}, {wanted.rounds} rounds\n")
     say(table.text())

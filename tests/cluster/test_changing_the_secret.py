@@ -118,7 +118,7 @@ def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_
         assert stale.stop() == 0
         fleet.use(stale, fleet.old)
         stale.start()
-        wait_for(lambda: "another cluster secret" in stale.log.read_text(), what="it told")
+        wait_for(lambda: "a different cluster secret" in stale.log.read_text(), what="it told")
         answer = wait_for(lambda: stale.call("GET", "/readyz"), what="its web port")
         assert answer.status == 503
         stale.kill()

@@ -38,7 +38,7 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
         copy.rename(restored.data_dir)
         restored.start()
 
-        told = f"{restored.name}: its disk went back in time"
+        told = f"{restored.name}: its data was rolled back"
         wait_for(lambda: is_told(leader, told), what="the leader to tell of it")
         fleet.wait_ready()
         wait_for(lambda: is_told(restored, told), what="the node itself to tell of it")
@@ -59,10 +59,11 @@ def test_a_node_whose_disk_takes_nothing_says_so_and_goes_on_when_it_does_again(
         fleet.wait_ready()
         disk.ask("full", f"{full.name}/raft")
         add_jobs(leader, "while", 3)
-        told = f"{full.name}: its disk refuses the journal"
+        told = f"{full.name}: cannot write the Raft journal to disk"
         wait_for(lambda: is_told(leader, told), what="the leader to tell of it")
-        wait_for(lambda: is_told(full, "The journal in"), what="the node itself to report it")
-        assert "cannot be written" in full.call("GET", "/readyz").json()["reason"]
+        error = "Cannot write the Raft journal in"
+        wait_for(lambda: is_told(full, error), what="the node itself to report it")
+        assert error in full.call("GET", "/readyz").json()["reason"]
         disk.mend("full")
         fleet.wait_ready()
         wait_for(lambda: not is_told(leader, told), what="the leader to tell no more of it")

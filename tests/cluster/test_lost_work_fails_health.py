@@ -74,7 +74,7 @@ def test_a_run_that_no_node_takes_fails_the_health_check_until_it_is_cancelled(t
         fleet.start(node)
         fleet.wait_ready()
         wait_for(lambda: failing_checks(node, "runs"), PATIENCE, "the run to be overdue")
-        assert_commands_fail(node, "report waits for a node")
+        assert_commands_fail(node, "report has been waiting for a node")
         node.post(f"/api/v1/runs/{run['id']}/kill")
         fleet.wait_run(run["id"])
         assert croncord(node, "cluster", "status").returncode == 0

@@ -25,7 +25,7 @@ def test_one_node_grows_to_three_and_its_leader_leaves_without_a_missed_or_doubl
     growing.grow("n3")
     growing.wait_voters("n1", "n2", "n3")
     said = growing.command("cluster", "status").stdout
-    assert "3 nodes vote; 2 of them are a majority, so one may fail." in said
+    assert "The cluster has 3 voters and needs 2 for a quorum, so it tolerates 1 failure." in said
     ticks.wait_runs(2, after=datetime.now(UTC))
 
     # A leader takes runs while its followers are slow to report, and `--force` would lose those.
@@ -77,7 +77,9 @@ def test_a_dead_machine_is_replaced_under_its_old_name_and_its_old_disk_is_refus
     replacement.start()
     assert replacement.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     assert "n3 was removed from the cluster" in replacement.log.read_text()
-    assert "cannot take part again" in start_in_vain(replacement, NodeRemoved.exit_code)
+    assert "cannot rejoin with this data directory" in start_in_vain(
+        replacement, NodeRemoved.exit_code
+    )
 
 
 def test_a_token_lets_one_machine_in_once(growing):
@@ -89,7 +91,7 @@ def test_a_token_lets_one_machine_in_once(growing):
     growing.give(third, token)
     assert "the join token was used already by n2" in start_in_vain(third)
     growing.give(third, "")
-    assert "neither a join token nor the cluster secret" in start_in_vain(third)
+    assert "without a join token or the cluster secret" in start_in_vain(third)
 
 
 @pytest.mark.slow
@@ -104,18 +106,18 @@ def test_one_survivor_of_three_is_recovered_and_the_others_join_it_anew(growing)
     refused = growing.command("cluster", "recover", *place, "--yes")
     assert refused.returncode == 6
     assert "nothing was changed" in refused.stderr
-    assert "Start n1 as always" in refused.stderr
+    assert "Start n1 normally" in refused.stderr
     for node in (second, third):
         node.kill()
     wipe(second)
 
     asked = growing.command("cluster", "recover", *place, answer="no\n")
     assert asked.returncode == 6
-    assert "n1 will go on without n2, n3, for good." in asked.stdout
+    assert "n1 will continue without n2, n3. This cannot be undone." in asked.stdout
     told = growing.command("cluster", "recover", *place, answer="n1\n")
     assert told.returncode == 0, told.stderr
     again = growing.command("cluster", "recover", *place, "--yes")
-    assert "is the only voter already" in again.stdout
+    assert "is already the only voter" in again.stdout
 
     growing.nodes = [first]
     first.start()

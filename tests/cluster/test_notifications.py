@@ -118,7 +118,7 @@ def a_leader_dies_with_a_notice_in_its_hands(fleet, sink):
 
     item = wait_for(delivered, what="the next leader to deliver")
     assert item["attempts"][0]["by"] == f"node:{leader.name}"
-    assert item["attempts"][0]["error"].startswith("127.0.0.1 answered 503")
+    assert item["attempts"][0]["error"].startswith("127.0.0.1 responded with HTTP 503")
     assert item["attempts"][-1] == item["attempts"][-1] | {"by": f"node:{other.name}", "error": ""}
     leader.start()
     fleet.wait_ready()

@@ -129,4 +129,4 @@ def test_timeout_names_the_processes_that_survive(tmp_path):
         run = node.fleet.wait_run(run_id, seconds=HANG_SECONDS)
         (survivor,) = processes_of(run_id)
         assert run["state"] == "timed_out"
-        assert run["detail"] == f"still alive after KILL: pid {survivor.pid}"
+        assert run["detail"] == f"still running after SIGKILL: pid {survivor.pid}"

@@ -82,7 +82,7 @@ def test_node_works_when_only_the_data_directory_is_writable(tmp_path):
             "a delivery attempt",
         )
         assert first[0]["error"] == ""
-    assert len(lines_with(node, "no temporary directory is writable")) == 1
+    assert len(lines_with(node, "no writable temporary directory has free space")) == 1
     assert len(lines_with(node, "using the compiled shim")) == PROGRAM.exists()
 
 
@@ -128,7 +128,7 @@ def test_job_of_another_user_needs_only_a_data_directory_that_it_can_enter():
     ("restrictions", "line"),
     [
         ({"hide": [PROGRAM]}, "the compiled shim cannot be used"),
-        ({"refuse": {"signalfd4": errno.EPERM}}, "the Python shim starts all scripts"),
+        ({"refuse": {"signalfd4": errno.EPERM}}, "using the Python shim for all runs"),
     ],
     ids=["cannot-be-executed", "keeps-dying"],
 )
@@ -143,8 +143,8 @@ def test_node_works_without_control_groups_and_a_count_of_threads(tmp_path):
     fleet, node = one_node(tmp_path, hide=["/sys/fs/cgroup", "/proc/sys/kernel/threads-max"])
     with fleet:
         assert_runs_jobs(node, compiled=PROGRAM.exists())
-    assert len(lines_with(node, "runs get no control groups")) == 1
-    assert len(lines_with(node, "cannot detect a shortage of processes")) == 1
+    assert len(lines_with(node, "runs will not use cgroups")) == 1
+    assert len(lines_with(node, "cannot monitor the number of free process slots")) == 1
 
 
 REFUSES_LIMITS = """
@@ -163,4 +163,4 @@ def test_node_works_when_it_cannot_raise_its_limit_of_open_files(tmp_path):
     node.PROGRAM = ("-c", REFUSES_LIMITS)
     with fleet:
         assert run(node, "hello", "echo hello")["text"] == "hello\n"
-    assert len(lines_with(node, "the limit of open files stays at")) == 1
+    assert len(lines_with(node, "cannot raise the open file limit above")) == 1

@@ -81,5 +81,5 @@ def test_a_node_without_room_drops_output_says_so_and_fails_no_run(tmp_path):
         assert dropped > 1_000_000
         assert gauge(node, "croncord_output_dropped_bytes_total") == dropped
         told = node.call("GET", f"/api/v1/runs/{done['id']}/log", Accept="text/event-stream").body
-        assert b"output is dropped here: output takes" in told
+        assert b"logs are dropped from this point: run logs use" in told
         assert f"[{dropped} bytes of output are left out here]".encode() in told

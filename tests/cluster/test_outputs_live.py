@@ -97,4 +97,4 @@ def test_an_expression_that_would_take_for_ever_is_refused_and_nobody_waits_for_
             return search.done()
 
         wait_for(is_answered, what="the search to be refused")
-    assert b"takes too long" in search.result().body
+    assert b"the regular expression timed out" in search.result().body

@@ -137,7 +137,7 @@ def test_a_copy_harmed_on_disk_is_noticed_and_repaired(own_fleet, harm, is_runni
         node.start()
     fleet.wait_ready()
     other = next(each for each in fleet.nodes if each is not node)
-    said = f"{run['id']}', attempt=1) is damaged"
+    said = f"{run['id']}', attempt=1) is corrupted"
     wait_for(lambda: said in node.log.read_text()[said_before:], what="it to be noticed")
     wait_for(lambda: len(copies(other, run["id"])) == 3, what="the copy to be repaired")
     assert_whole_on_disk(fleet, node, run)
@@ -176,7 +176,7 @@ def test_with_no_sound_copy_left_the_gap_is_said_and_the_rest_is_shown(own_fleet
     fleet.start_nodes()
     fleet.wait_ready()
     for node in fleet.nodes:  # a node that is slow to answer would be missing among the copies too
-        wait_for(lambda node=node: "is damaged" in node.log.read_text(), what="it to be noticed")
+        wait_for(lambda node=node: "is corrupted" in node.log.read_text(), what="it to be noticed")
     wait_for(lambda: copies(fleet["n1"], run["id"]) == [], what="no copy to be listed")
     for node in fleet.nodes:
         told = events(node, run["id"])
@@ -186,4 +186,4 @@ def test_with_no_sound_copy_left_the_gap_is_said_and_the_rest_is_shown(own_fleet
         assert 1 <= len(gaps) <= 2
         assert all("cannot be read" in gap for gap in gaps)
         assert told[-1][0] == "problem"
-        assert "damaged" in told[-1][1]["detail"]
+        assert "corrupted" in told[-1][1]["detail"]

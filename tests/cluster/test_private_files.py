@@ -47,5 +47,5 @@ def test_a_node_closes_what_it_writes_in_an_open_directory(tmp_path):
         fleet.wait_ready()
         assert open_to_others(node.data_dir) == []
     log = node.log.read_text()
-    assert f"{node.data_dir} is open to other users of this machine (mode 755)" in log
+    assert f"{node.data_dir} is accessible to other users on this host (mode 755)" in log
     assert f"chmod 700 {node.data_dir}" in log

@@ -61,7 +61,7 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
         ):
             run_id, gate = fleet.start_run(f"before-{role}")
             fleet.restart_as(role)
-            waits = f"becomes a {'worker' if role == 'worker' else 'member'} when those"
+            waits = f"will become a {'worker' if role == 'worker' else 'member'} when its active"
             fleet.wait_logged(waits)
             changing.kill()
             changing.start()
@@ -88,7 +88,9 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
 def test_the_only_voter_stays_a_member_and_goes_on_working(tmp_path):
     with FleetThatChanges(tmp_path, 1) as fleet:
         fleet.restart_as("worker")
-        fleet.wait_logged("this node is no worker yet: n1 is the only node that votes")
+        fleet.wait_logged(
+            "this node cannot become a worker yet: n1 is the only voter in the cluster"
+        )
         fleet.wait_ready()
         run_id, gate = fleet.start_run("hello")
         gate.touch()

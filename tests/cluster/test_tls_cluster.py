@@ -83,7 +83,7 @@ def wait_all_is_well(*arguments, **environment):
     def is_well():
         done = croncord(*arguments, **environment)
         assert done.returncode == 0, done.stderr
-        return done.stdout.startswith("All is well")
+        return done.stdout.startswith("Healthy")
 
     wait_for(is_well, what="all to be well")
 
@@ -146,13 +146,16 @@ def test_a_renewed_certificate_is_taken_on_hup_while_a_script_runs(certified):
     assert node.process.pid == pid
     assert node.is_alive
     log = node.log.read_text()
-    assert "new connections use the certificate that ends" in log
+    assert "reloaded the TLS certificate for new connections; it expires at" in log
 
     good = (fleet.tls / "n1/cert.pem").read_bytes()
     (fleet.tls / "n1/cert.pem").write_text("half a file")
     shown = serial_shown(node)
     node.signal(signal.SIGHUP)
-    wait_for(lambda: "the certificate in use is kept" in node.log.read_text(), what="the refusal")
+    wait_for(
+        lambda: "could not reload the TLS certificate; keeping the old one" in node.log.read_text(),
+        what="the refusal",
+    )
     assert serial_shown(node) == shown
     (fleet.tls / "n1/cert.pem").write_bytes(good)
 
@@ -168,9 +171,7 @@ def test_a_node_of_another_authority_is_kept_out_on_both_ports(certified, tmp_pa
     node._arguments = [*fleet.plain_arguments[node.name], *arguments_of(tmp_path, node.name)]
     node.start()
     try:
-        wait_for(
-            lambda: "not signed by this cluster's authority" in node.log.read_text(), what="it told"
-        )
+        wait_for(lambda: "not signed by this cluster's CA" in node.log.read_text(), what="it told")
         down = f"/api/v1/nodes/{node.name}"
         wait_for(lambda: leader.get(down)["state"] == "down", what="it counted as down")
         status = leader.get("/api/v1/cluster")
@@ -219,7 +220,7 @@ def test_strangers_on_both_ports_cost_nothing(certified):
     after = fleet["n1"].get("/api/v1/cluster")
     assert (after["leader"], after["term"]) == (status["leader"], status["term"])
     told = node.log.read_text().splitlines()[lines:]
-    assert len([line for line in told if "caller" in line]) <= 1
+    assert len([line for line in told if "an unidentified client" in line]) <= 1
     assert [line for line in told if "Traceback" in line or "ERROR" in line] == []
 
 

@@ -52,7 +52,7 @@ def test_two_dead_machines_of_three_are_not_called_up_nor_after_a_restart(reused
     survivor, *others = reused_fleet.nodes
     for node in others:
         node.kill()
-    silent = "does not answer|cannot be reached: Connection refused"
+    silent = "is not responding|is unreachable(?!:)|cannot be reached: Connection refused"
     status, out = wait_told(survivor, "No leader: ", "1 of 3 nodes up", silent)
     assert status == 3
     assert doors(survivor) == (503, "bad", "0")
@@ -77,15 +77,15 @@ def _answers(node):
 
 def test_a_stopped_follower_is_told_at_once_by_every_door(reused_fleet):
     stopped, asked = reused_fleet.followers()
-    wait_told(asked, "^All is well: ")
+    wait_told(asked, "^Healthy: ")
     wait_for(lambda: doors(asked) == (200, "ok", "1"), what="readiness and metrics to agree")
     assert stopped.stop() == 0
     status, out = croncord(asked, "cluster", "status")  # who upgrades by hand asks right now
     assert (status, out.partition(":")[0]) == (0, f"{stopped.name} is down")
-    assert "none more may fail" in out
+    assert "cannot tolerate a node failure" in out
     assert doors(asked) == (200, "bad", "0")
     stopped.start()
-    wait_told(asked, "All is well: ")
+    wait_told(asked, "Healthy: ")
 
 
 def test_a_frozen_leader_is_told_until_it_is_back(reused_fleet):
@@ -93,7 +93,7 @@ def test_a_frozen_leader_is_told_until_it_is_back(reused_fleet):
     leader.signal(signal.SIGSTOP)
     wait_told(asked, f"{leader.name} is down: ", "2 of 3 nodes up")
     leader.signal(signal.SIGCONT)
-    wait_told(asked, "All is well: ")
+    wait_told(asked, "Healthy: ")
 
 
 def test_a_node_whose_link_to_the_leader_is_cut_says_that_only_it_is(tmp_path):
@@ -101,16 +101,16 @@ def test_a_node_whose_link_to_the_leader_is_cut_says_that_only_it_is(tmp_path):
     with Links(fleet, free_ports) as links, fleet:
         leader, alone, other = fleet.leader_first()
         links.cut(alone.name, leader.name)
-        words = f"{leader.name} leads", rf"{leader.name} \(127\.0\.0\.1:"
-        status, out = wait_told(alone, f"Only {alone.name} is cut off: ", *words)
+        words = f"{leader.name} is the leader", rf"{leader.name} \(127\.0\.0\.1:"
+        status, out = wait_told(alone, f"^{alone.name} is cut off from the cluster: ", *words)
         assert status == 3
         status, out = croncord(alone, "doctor")
         assert status == 1
-        assert "Do not recover" in out
+        assert "Do not run `cluster recover`" in out
         assert "recover --help" not in out
-        wait_told(other, f"{alone.name} is down: {leader.name} leads")
+        wait_told(other, f"{alone.name} is down: {leader.name} is the leader")
         links.mend()
-        wait_told(alone, "All is well: ")
+        wait_told(alone, "Healthy: ")
 
 
 def test_a_node_with_a_wrong_secret_says_that_the_others_refuse_it(own_fleet):
@@ -123,8 +123,12 @@ def test_a_node_with_a_wrong_secret_says_that_the_others_refuse_it(own_fleet):
     wrong._arguments = [*wrong._arguments[:at], str(secret), *wrong._arguments[at + 1 :]]
     wrong.start()
     wait_for(lambda: _answers(wrong), what="the node to serve")
-    wait_told(wrong, f"Only {wrong.name} is cut off: ", "not signed with the cluster secret")
-    assert "recover" not in croncord(wrong, "doctor")[1].replace("Do not recover", "")
+    wait_told(
+        wrong, f"^{wrong.name} is cut off from the cluster: ", "not signed with the cluster secret"
+    )
+    assert "recover" not in croncord(wrong, "doctor")[1].replace("Do not run `cluster recover`", "")
     asked = next(node for node in own_fleet.nodes if node is not wrong)
-    status, _ = wait_told(asked, f"{wrong.name} is down: ", anywhere="has another cluster secret")
+    status, _ = wait_told(
+        asked, f"{wrong.name} is down: ", anywhere="has a different cluster secret"
+    )
     assert status == 0

@@ -27,13 +27,13 @@ def test_a_node_without_a_majority_has_started_and_says_what_it_lacks(tmp_path):
             first, second, _ = fleet.nodes
             first.start(environment=environment(other_end))
             other_end.wait("READY", "1")
-            other_end.wait("STATUS", "not ready: no leader is known; 1 of 3 voters reached")
+            other_end.wait("STATUS", "not ready: no known leader; 1 of 3 voters reachable")
             second.start()
             # Founding takes all members once.
-            other_end.wait("STATUS", "not ready: no leader is known; 2 of 3 voters reached")
+            other_end.wait("STATUS", "not ready: no known leader; 2 of 3 voters reachable")
             fleet.nodes[2].start()
             fleet.wait_ready()
-            other_end.wait("STATUS", "3 of 3 voters reached; 0 runs in hand here")
+            other_end.wait("STATUS", "3 of 3 voters reachable; active runs on this node: 0")
             other_end.forget()
             first.signal(signal.SIGHUP)
             assert "MONOTONIC_USEC" in other_end.wait("RELOADING")
@@ -96,7 +96,7 @@ def test_a_node_that_nobody_lets_in_has_started_and_waits(tmp_path):
         try:
             node.start(environment=environment(other_end))
             other_end.wait("READY", "1")
-            other_end.wait("STATUS", "waits to be let into the cluster")
+            other_end.wait("STATUS", "waiting to join the cluster")
             other_end.forget()
             other_end.wait("WATCHDOG")
             assert node.stop() == 0

@@ -139,7 +139,7 @@ def noon(team, sink):
     job = f"/jobs/{team.name}-breaks"
     assert f"{team.name}-<mark>trouble" in team.open("/logs?q=trouble")
     team.open(job)
-    assert "is paused" in team.open(f"{job}/pause", sent="yes")
+    assert "paused. Its scheduled runs will be skipped." in team.open(f"{job}/pause", sent="yes")
 
 
 def afternoon(team):

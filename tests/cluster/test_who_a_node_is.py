@@ -97,5 +97,6 @@ def test_a_node_keeps_its_name_when_its_host_gets_another(tmp_path, request):
     )
     assert refused.returncode == 78
     assert (
-        f"name is 'other', but {node.data_dir} belongs to the node '4f1c9b2a77de'" in refused.stderr
+        f"name is 'other', but the data directory {node.data_dir} belongs to node '4f1c9b2a77de'"
+        in refused.stderr
     )

@@ -2,6 +2,7 @@
 
 import hashlib
 import random
+import re
 from functools import partial
 
 import pytest
@@ -49,8 +50,11 @@ class FleetWithWorker(Fleet):
 
     def member_of_worker(self):
         """Return the member that the worker was connected to last."""
-        told = [line for line in self.worker.log.read_text().splitlines() if "connected to" in line]
-        return next(node for node in self.nodes if node.url in told[-1])
+        return next(node for node in self.nodes if node.url == self.connections()[-1])
+
+    def connections(self):
+        """Return the URL of each member that the worker has connected to, oldest first."""
+        return re.findall(r"(?<!not )connected to (http://[\d.:]+)", self.worker.log.read_text())
 
 
 @pytest.fixture(scope="module")
@@ -139,10 +143,10 @@ def test_a_script_on_a_worker_outlives_its_member_and_its_daemon(fleet, tmp_path
     wait_for(lambda: fleet.member_of_worker() is not member, what="the worker to use another")
     wait_more_lines()
     fleet.worker.kill()
-    connections = fleet.worker.log.read_text().count("connected to")
+    connections = len(fleet.connections())
     fleet.worker.start()
     wait_for(
-        lambda: fleet.worker.log.read_text().count("connected to") > connections,
+        lambda: len(fleet.connections()) > connections,
         what="the restarted worker to connect",
     )
     wait_more_lines()

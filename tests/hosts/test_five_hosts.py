@@ -88,8 +88,8 @@ def says_no_quorum(lab, host, cookie):
     assert problem["hint"]
 
     said = lab.ssh(host, "croncord cluster status; echo exit $?")
-    assert "No leader (" in said, said
-    assert "nothing is launched and nothing can be changed" in said
+    assert "No leader: " in said, said
+    assert "no runs start and no changes are accepted" in said
     assert said.rstrip().endswith("exit 3")
 
     for path in ("/", "/jobs", "/nodes", "/cluster"):
@@ -97,5 +97,5 @@ def says_no_quorum(lab, host, cookie):
         text = re.sub(r"<[^>]+>", "", page.body.decode())
         assert page.status == 200, (path, page)
         assert "No leader since" in text, (path, text)
-        assert "nothing new starts; changes are refused" in text
+        assert "no new runs start and changes are rejected" in text
     return True
