@@ -28,7 +28,7 @@ def _label(text: str) -> str:
     """Refuse what would mean other machines than somebody thinks, such as `rack=` of an empty variable."""
     labels = pairs_in(text)
     if not labels or not all(labels.values()):
-        raise ValueError(f"{text[:64]!r} is not KEY=VALUE")
+        raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
     return pairs_text(labels)
 
 

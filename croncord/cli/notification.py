@@ -143,7 +143,7 @@ def _last_answer(notification: dict[str, Any]) -> str:
     error = attempts[-1]["error"] if attempts else ""
     if notification["detail"] and not (error and notification["state"] == "pending"):
         return str(notification["detail"])
-    return str(error or attempts[-1].get("answer") or "accepted") if attempts else ""
+    return str(error or attempts[-1].get("answer") or "delivered") if attempts else ""
 
 
 async def list_channels(client: Client, args: argparse.Namespace) -> None:

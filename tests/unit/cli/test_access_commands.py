@@ -27,7 +27,7 @@ def test_a_rotated_token_is_printed_alone(croncord):
     old = croncord("token", "create", "ci")[1].strip()
     status, out, err = croncord("token", "rotate", "ci")
     assert status == 0
-    assert "not shown again" in err
+    assert "will not be shown again" in err
     assert croncord("--token", old, "job", "list")[0] == 4
     assert croncord("--token", out.strip(), "job", "list")[0] == 0
 
@@ -35,16 +35,16 @@ def test_a_rotated_token_is_printed_alone(croncord):
 def test_a_user_is_changed_and_signed_out(croncord, node):
     node.do(node.office.add_user("zoe", "viewer"))
     status, out, _ = croncord("user", "edit", "zoe", "--role", "operator", "--tag", "team-a")
-    assert (status, out) == (0, "Changed zoe, role operator of team-a.\n")
+    assert (status, out) == (0, "Updated zoe, role operator of team-a.\n")
     assert "operator of team-a" in croncord("user", "list")[1]
-    assert croncord("user", "edit", "zoe", "--role", "admin")[1] == "Changed zoe, role admin.\n"
+    assert croncord("user", "edit", "zoe", "--role", "admin")[1] == "Updated zoe, role admin.\n"
     assert node.state.users["zoe"].grants == ()
     assert croncord("user", "edit", "zoe")[0] == 2
     assert croncord("user", "edit", "nobody", "--role", "admin")[0] == 5
     assert croncord("user", "sign-out", "zoe")[1] == "zoe is signed out everywhere.\n"
     assert node.state.users["zoe"].epoch == 1
     key = node.state.session_key
-    assert croncord("user", "sign-out-all")[1] == "Everybody is signed out everywhere.\n"
+    assert croncord("user", "sign-out-all")[1] == "All users are signed out everywhere.\n"
     assert node.state.session_key != key
 
 
@@ -72,9 +72,9 @@ def test_somebody_chooses_another_password(croncord, node, monkeypatch):
 
     status, _, err = change("a guess", "a better password")
     assert status == 2
-    assert "current_password: is not the password of that user" in err
+    assert "current_password: is incorrect" in err
     status, out, _ = change(PASSWORD, "a better password")
-    assert (status, out) == (0, "The password of zoe is changed; their sessions have ended.\n")
+    assert (status, out) == (0, "Changed the password of zoe and signed the user out everywhere.\n")
     assert change(PASSWORD, "a better password")[0] == 2
     told = json.loads(croncord("audit", "--action", "user.password", "--json")[1])["items"]
     assert [(it["subject"], it["outcome"]) for it in told] == [("user:zoe", "done")]
@@ -93,19 +93,19 @@ def test_the_audit_trail_tells_who_did_what(croncord):
     lines = croncord("audit", "--export", "ndjson", "--action", "cluster.pause")[1].splitlines()
     assert [json.loads(line)["action"] for line in lines] == ["cluster.pause"]
     assert croncord("audit", "--export", "csv")[1].startswith("index,at,by,from,")
-    assert "Nothing that matches" in croncord("audit", "--by", "nobody")[2]
+    assert "No audit log entries match" in croncord("audit", "--by", "nobody")[2]
 
 
 def test_secrets_are_sealed_with_the_present_cluster_secret(croncord, node, tmp_path):
     file = tmp_path / "value"
     file.write_text("s3cr3t-value\n")
     croncord("secret", "set", "TOKEN", "--file", str(file))
-    told = "Sealed 0 anew; 1 were sealed with the present secret already.\n"
+    told = "Re-encrypted 0 secrets; 1 already used the current cluster secret.\n"
     assert croncord("secret", "reseal")[:2] == (0, told)
     secret = node.state.secrets["TOKEN"]
     node.state.secrets["TOKEN"] = msgspec.structs.replace(secret, key_id="another", sealed=b"x")
     status, out, _ = croncord("secret", "reseal")
-    assert (status, out.splitlines()[1]) == (1, "Cannot be opened, set it again: TOKEN")
+    assert (status, out.splitlines()[1]) == (1, "Cannot decrypt TOKEN. Set its value again.")
     report = json.loads(croncord("secret", "reseal", "--json")[1])
     assert report == {"resealed": 0, "current": 0, "unreadable": ["TOKEN"]}
 
@@ -114,7 +114,7 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
     file = tmp_path / "value"
     file.write_bytes(b"\xef\xbb\xbfs3cr3t-value\r\n")  # as Notepad saves it
     status, out, _ = croncord("secret", "set", "TOKEN", "--file", str(file), "--tag", "team-a")
-    assert (status, out) == (0, "The secret TOKEN is set, for jobs with team-a.\n")
+    assert (status, out) == (0, "Saved secret TOKEN. It is available to jobs tagged team-a.\n")
     sealed = node.state.secrets["TOKEN"]
     assert node.office.services.secrets._vault.open("TOKEN", sealed.sealed) == "s3cr3t-value"
     listed = croncord("secret", "list")[1]

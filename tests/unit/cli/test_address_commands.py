@@ -11,23 +11,23 @@ def post(url):
 
 
 @pytest.mark.parametrize(
-    ("options", "does", "status"), [((), "starts", 202), (("--report",), "reports", 204)]
+    ("options", "does", "status"), [((), "webhook", 202), (("--report",), "ping URL", 204)]
 )
 def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
     croncord, node, options, does, status
 ):
     node.do(node.office.job("deploy"))
-    exit_status, out, err = croncord("address", "create", "deploy", "ci", *options)
+    exit_status, out, err = croncord("webhook", "create", "deploy", "ci", *options)
     assert exit_status == 0
-    assert "not shown again" in err
-    assert "never" in croncord("address", "list", "deploy")[1]
+    assert "will not be shown again" in err
+    assert "never" in croncord("webhook", "list", "deploy")[1]
     assert post(out.strip()) == status
-    shown = croncord("address", "list", "deploy")[1]
+    shown = croncord("webhook", "list", "deploy")[1]
     assert does in shown
     assert "never" not in shown
     assert out.strip().rpartition("/")[2] not in shown
-    assert croncord("address", "create", "deploy", "ci")[0] != 0
-    assert croncord("address", "withdraw", "deploy", "ci")[1] == "Withdrew ci.\n"
-    assert croncord("address", "withdraw", "deploy", "ci")[0] == 5
+    assert croncord("webhook", "create", "deploy", "ci")[0] != 0
+    assert croncord("webhook", "revoke", "deploy", "ci")[1] == "Revoked ci.\n"
+    assert croncord("webhook", "revoke", "deploy", "ci")[0] == 5
     with pytest.raises(urllib.request.HTTPError, match="404"):
         post(out.strip())

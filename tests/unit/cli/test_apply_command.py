@@ -33,7 +33,7 @@ def test_apply_creates_then_finds_nothing_to_do(croncord, node, jobs_file):
         "+ create a",
         "+ create b",
         "2 to create, 0 unchanged.",
-        "Done: 2 of 2 changes.",
+        "Applied 2 of 2 changes.",
     ]
     assert node.job("a").script == "echo one\necho two\n"
     assert croncord("job", "apply", "-f", str(jobs_file))[1] == "2 unchanged.\n"
@@ -53,7 +53,7 @@ def test_apply_shows_what_differs_line_by_line_and_changes_just_that(croncord, n
         "      -echo two",
         "      +echo 2",
         "1 to update, 1 unchanged.",
-        "Done: 1 of 1 change.",
+        "Applied 1 of 1 change.",
     ]
     assert node.job("a").schedule == ("0 4 * * *",)
     assert [job.version for job in node.state.jobs.values()] == [2, 1]
@@ -84,8 +84,8 @@ def test_prune_spares_what_a_file_describes_that_is_not_read(croncord, node, tmp
     status, out, err = croncord("job", "apply", "-f", str(jobs), "--prune")
     assert (status, "- delete gone" in out) == (0, True)
     assert sorted(job.name for job in node.state.jobs.values()) == ["kept", "spare"]
-    assert "Not read, as no .toml, .json or .yaml files: spare.toml.txt" in err
-    assert f"Kept: spare, for {jobs}/spare.toml.txt describes it" in err
+    assert "Skipped (not .toml, .json or .yaml files): spare.toml.txt" in err
+    assert f"Not deleting spare: it is defined in {jobs}/spare.toml.txt" in err
 
 
 def test_a_name_with_its_accents_apart_is_the_job_that_there_is(croncord, node, jobs_file):
@@ -122,8 +122,8 @@ def test_one_refused_job_does_not_stop_the_others(croncord, node, tmp_path, jobs
     jobs_file.write_text(TWO_JOBS.replace('name = "', 'owner = "ops"\nname = "'))
     status, out, err = croncord("job", "apply", "-f", str(jobs_file))
     assert status == 1
-    assert "refused: a: " in err
-    assert out.endswith("Done: 1 of 2 changes.\n")
+    assert "rejected: a: " in err
+    assert out.endswith("Applied 1 of 2 changes.\n")
     assert node.job("b").owner == "ops"
 
 

@@ -18,38 +18,41 @@ CREATE = ["job", "create", "a", "--script", "-"]
 WRONG = [
     ([], "commands:"),
     (["jobs", "list"], "Did you mean `job`?"),
-    (["frobnicate"], "`croncord --help` lists the commands"),
+    (["frobnicate"], "Run `croncord --help` to list the commands"),
     (["--nope"], "unrecognized arguments: --nope"),
     (["job"], "the following arguments are required: COMMAND"),
     (["job", "lst"], "Did you mean `list`?"),
     (["job", "list", "--jsn"], "Did you mean `--json`?"),
-    (["job", "delete", "a", "--yes"], "`croncord --help` explains the arguments"),
+    (["job", "delete", "a", "--yes"], "Run `croncord --help` for usage"),
     (["job", "list", "--js"], "unrecognized arguments: --js"),
-    (["job", "list", "--limit", "0"], "'0' is not a whole number from 1 on"),
-    (["job", "list", "--limit", "many"], "'many' is not a whole number"),
+    (["job", "list", "--limit", "0"], "'0' is not a positive integer"),
+    (["job", "list", "--limit", "many"], "'many' is not a positive integer"),
     (["job", "show"], "required: NAME"),
     (["--url", "http://127.0.0.1:9", "job", "show", "K\udcf6ln"], "'K\\udcf6ln' is not UTF-8"),
     (["job", "create", "a"], "required: --script"),
     (["job", "create", "--script", "x"], "required: NAME"),
-    ([*CREATE, "--env", "NOVALUE"], "'NOVALUE' is not KEY=VALUE"),
-    ([*CREATE, "--label", "=x"], "'=x' is not KEY=VALUE"),
-    ([*CREATE, "--timeout", "soon"], "'soon' is not a duration such as 90s, 5 min or 1h30m"),
-    ([*CREATE, "--timeout", "-5"], "'-5' is not a duration"),
+    ([*CREATE, "--env", "NOVALUE"], "'NOVALUE' is not in KEY=VALUE format"),
+    ([*CREATE, "--label", "=x"], "'=x' is not in KEY=VALUE format"),
+    (
+        [*CREATE, "--timeout", "soon"],
+        "'soon' is not a valid duration (examples: 90s, 5 min, 1h30m)",
+    ),
+    ([*CREATE, "--timeout", "-5"], "'-5' is not a valid duration"),
     ([*CREATE, "--overlap", "skp"], "Did you mean `skip`?"),
     ([*CREATE, "--dst", "never"], "invalid choice: 'never'"),
     ([*CREATE, "--start-at", "tomorrow"], "is not a time such as 2027-01-01 or"),
     (["job", "apply"], "required: -f/--file"),
     (["job", "apply", "-f", "/nowhere.toml"], "'/nowhere.toml' does not exist"),
-    (["job", "run", "a", "--env", "X"], "'X' is not KEY=VALUE"),
+    (["job", "run", "a", "--env", "X"], "'X' is not in KEY=VALUE format"),
     (["run", "list", "--state", "faild"], "Did you mean `failed`?"),
     (["run", "list", "--since", "yesterday"], "is not a time"),
-    (["run", "kill", "r", "--grace", "x"], "is not a duration"),
-    (["run", "log"], "required: RUN"),
-    (["run", "log", "r", "--tail", "-1"], "'-1' is not a whole number from 0 on"),
-    (["node", "drain"], "give a name or --label"),
+    (["run", "kill", "r", "--grace", "x"], "is not a valid duration"),
+    (["run", "logs"], "required: RUN"),
+    (["run", "logs", "r", "--tail", "-1"], "'-1' is not a non-negative integer"),
+    (["node", "drain"], "specify either a node name or --label"),
     (["token", "create", "a", "--role", "root"], "invalid choice: 'root'"),
     (["user", "add"], "required: NAME"),
-    (["crontab", "import"], "hint: Give a FILE"),
+    (["crontab", "import"], "hint: Specify a FILE"),
     (["crontab", "import", "/nowhere"], "/nowhere does not exist"),
     (["schedule", "preview"], "required: EXPR"),
 ]
@@ -87,8 +90,9 @@ def below(words, tree):
     if not deeper:
         yield words, found
     for action in deeper:
-        for verb in action.choices:
-            yield from below([*words, verb], found)
+        for verb, command in action.choices.items():
+            if command.prog.endswith(f" {verb}"):  # test_old_names.py covers the hidden aliases
+                yield from below([*words, verb], found)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +116,7 @@ def test_every_command_has_help_with_an_example_of_itself_that_is_right(
 )
 def test_the_connection_may_be_named_before_the_noun_or_after_the_verb(arguments, capsys):
     assert main(arguments) == 2
-    assert "'U' is not the address of a node" in capsys.readouterr().err
+    assert "'U' is not a valid node URL" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ def test_a_calendar_is_set_shown_listed_and_deleted(croncord, node):
         "--tz", "Europe/Berlin",
     )  # fmt: skip
     assert (status, err) == (0, "")
-    assert out.startswith("office: jobs run only in these times.\n")
+    assert out.startswith("office: jobs run only during these times.\n")
     assert node.state.calendars["office"].spec.times == ("09:00-17:00",)
     assert "mon; 09:00-17:00" in croncord("calendar", "list")[1]
     assert json.loads(croncord("calendar", "show", "office", "--json")[1])["weekdays"] == ["mon"]
@@ -24,14 +24,14 @@ def test_a_calendar_file_is_imported(croncord, tmp_path):
         "END:VEVENT\nEND:VCALENDAR\n"
     )
     status, out, _ = croncord("calendar", "import", "holidays", str(path))
-    assert (status, out.splitlines()[0]) == (0, "holidays: jobs do not run in these times.")
+    assert (status, out.splitlines()[0]) == (0, "holidays: jobs do not run during these times.")
     assert "period" in out
     path.write_bytes(b"BEGIN:VCALENDAR\nSUMMARY:\xff")
     status, _, err = croncord("calendar", "import", "holidays", str(path))
-    assert (status, f"{path}: line 2 is not UTF-8" in err) == (2, True)
+    assert (status, f"{path}: line 2 is not valid UTF-8" in err) == (2, True)
     path.write_text("BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:soon\nEND:VEVENT\nEND:VCALENDAR\n")
     status, _, err = croncord("calendar", "import", "holidays", str(path))
-    assert (status, f"{path}: line 3: 'SOON' cannot be read" in err) == (2, True)
+    assert (status, f"{path}: line 3: 'SOON' cannot be parsed" in err) == (2, True)
 
 
 def test_a_calendar_is_read_from_an_address(croncord, tmp_path):
@@ -43,8 +43,8 @@ def test_a_calendar_is_read_from_an_address(croncord, tmp_path):
             b"END:VEVENT\nEND:VCALENDAR\n"
         )
         status, out, _ = croncord("calendar", "follow", "holidays", "--file", str(path))
-        assert (status, "read from" in out, "secret-path" in out) == (0, True, False)
+        assert (status, "synced from" in out, "secret-path" in out) == (0, True, False)
         assert "from http://127.0.0.1" in croncord("calendar", "list")[1]
         server.status = 404
         status, _, err = croncord("calendar", "follow", "holidays", "--file", str(path))
-        assert (status, "answered 404" in err) == (2, True)
+        assert (status, "responded with HTTP 404" in err) == (2, True)

@@ -215,7 +215,7 @@ async def test_another_program_that_answers_is_not_mistaken_for_a_node(start):
 
     node = await start(page)
     async with client_of(node.url) as client:
-        with pytest.raises(errors.ConfigError, match="does not answer as a CronCord node"):
+        with pytest.raises(errors.ConfigError, match="does not appear to be a CronCord node"):
             await client.get("/x")
 
 
@@ -284,7 +284,9 @@ async def test_an_authority_that_the_nodes_take_will_do(https, tmp_path):
 
 @pytest.mark.parametrize("tls", [None, trusting(STRANGER)])
 async def test_a_certificate_of_an_unknown_authority_says_how_to_give_it(https, tls):
-    with pytest.raises(errors.Unreachable, match="not signed by an authority") as caught:
+    with pytest.raises(
+        errors.Unreachable, match="not signed by a trusted certificate authority"
+    ) as caught:
         await ask(f"https://127.0.0.1:{https}", tls)
     assert "--ca FILE or CRONCORD_CA_FILE" in caught.value.hint
 
@@ -292,7 +294,7 @@ async def test_a_certificate_of_an_unknown_authority_says_how_to_give_it(https, 
 async def test_a_certificate_for_another_address_names_the_address(https):
     with pytest.raises(errors.Unreachable, match=r"0\.0\.0\.0") as caught:
         await ask(f"https://0.0.0.0:{https}", trusting(AUTHORITY))
-    assert "address that the certificate names" in caught.value.hint
+    assert "address listed in the certificate" in caught.value.hint
 
 
 async def test_http_to_an_https_port_is_told_to_write_https(https):

@@ -16,8 +16,8 @@ from croncord.state.commands import PutNode
 def test_machines_are_listed_shown_drained_and_removed(croncord, node):
     _, out, _ = croncord("node", "list")
     assert [line.split()[0] for line in out.splitlines()] == ["NAME", "n1", "n2"]
-    assert croncord("node", "drain", "n2")[1].startswith("n2 gets no new runs")
-    assert croncord("node", "show", "n2")[1].startswith("n2 is draining and observes.\n")
+    assert croncord("node", "drain", "n2")[1].startswith("Draining n2: no new runs")
+    assert croncord("node", "show", "n2")[1].startswith("n2 is draining (role: observer).\n")
     assert croncord("node", "undrain", "n2")[0] == 0
     assert not node.state.nodes["n2"].draining
     assert croncord("node", "remove", "n2", "--json")[0] == 0
@@ -38,23 +38,25 @@ def test_a_machine_says_more_about_itself_for_a_while(croncord, node):
     assert node.state.nodes["n1"].log_level == "debug"
     _, out, _ = croncord("node", "log-level", "debug", "--node", "n2", "--for", "15m")
     assert out.startswith("The log level of n2 is debug until ")
-    assert "log level  debug until " in croncord("node", "show", "n2")[1]
+    assert "log level     debug until " in croncord("node", "show", "n2")[1]
     _, out, _ = croncord("node", "log-level", "default", "--node", "n2")
-    assert out == "The log level of n2 is what its settings say.\n"
+    assert out == "The log level of n2 is back to its configured value.\n"
     assert croncord("node", "log-level", "debug", "--node", "ghost")[0] == 5
 
 
 def test_the_status_is_one_sentence_first(croncord):
     status, out, _ = croncord("cluster", "status")
     assert status == 0
-    assert out.startswith("All is well: n1 leads, 2 of 2 nodes up, none may fail.\n")
+    assert out.startswith(
+        "Healthy: n1 is the leader, 2 of 2 nodes up, cannot tolerate a node failure.\n"
+    )
     assert json.loads(croncord("cluster", "status", "--json")[1])["leader"] == "n1"
 
 
 def test_pausing_the_cluster_shows_in_its_status(croncord, node):
     assert croncord("cluster", "pause")[0] == 0
     assert node.state.paused
-    assert croncord("cluster", "status")[1].startswith("Paused: n1 leads")
+    assert croncord("cluster", "status")[1].startswith("Paused: n1 is the leader")
     assert croncord("cluster", "resume")[0] == 0
     assert not node.state.paused
 
@@ -83,18 +85,30 @@ def cluster(*states, leader="n1", quorum=True, paused=False, survives=1):
 @pytest.mark.parametrize(
     ("facts", "said"),
     [
-        (cluster("up", "up", "up"), "All is well: n1 leads, 3 of 3 nodes up, 1 may fail."),
-        (cluster("up"), "All is well: n1 leads, 1 of 1 node up, 1 may fail."),
-        (cluster("up", "up", "down"), "n3 is down: n1 leads, 2 of 3 nodes up, none more may"),
-        (cluster("up", "down", "down"), "n2, n3 are down: n1 leads, 1 of 3 nodes up, none"),
-        (cluster("up", "up", paused=True), "Paused: n1 leads, 2 of 2 nodes up, and nothing is"),
+        (
+            cluster("up", "up", "up"),
+            "Healthy: n1 is the leader, 3 of 3 nodes up, can tolerate 1 node failure.",
+        ),
+        (cluster("up"), "Healthy: n1 is the leader, 1 of 1 node up, can tolerate 1 node failure."),
+        (
+            cluster("up", "up", "down"),
+            "n3 is down: n1 is the leader, 2 of 3 nodes up, cannot tolerate a",
+        ),
+        (
+            cluster("up", "down", "down"),
+            "n2, n3 are down: n1 is the leader, 1 of 3 nodes up, cannot",
+        ),
+        (
+            cluster("up", "up", paused=True),
+            "Paused: n1 is the leader, 2 of 2 nodes up; no scheduled runs",
+        ),
         (
             cluster("up", "up", leader=None),
-            "No leader: nothing is launched and nothing can be changed; 2 of 2 nodes up.",
+            "No leader: without a leader, no runs start and no changes are accepted; 2 of 2 nodes up.",
         ),
         (
             cluster("up", "up", quorum=False),
-            "No leader: nothing is launched and nothing can be changed; 2 of 2 nodes up.",
+            "No leader: without a leader, no runs start and no changes are accepted; 2 of 2 nodes up.",
         ),
     ],
 )
@@ -108,7 +122,7 @@ def test_a_token_is_printed_alone_and_works_until_it_is_revoked(croncord, monkey
     assert status == 0
     token = out.strip()
     assert " " not in token
-    assert "not shown again" in err
+    assert "will not be shown again" in err
     assert "deploy" in croncord("token", "list")[1]
     assert croncord("--token", token, "job", "list")[0] == 0
     status, _, err = croncord("--token", token, "cluster", "pause")
@@ -158,7 +172,10 @@ def test_a_person_is_added_with_a_password_from_standard_input(
     assert croncord("user", "list")[1].splitlines()[1].startswith("ada   viewer")
     ada = Caller("user:ada", "admin", "")
     node.do(node.office.services.people.create_token(ada, {"name": "hers"}))
-    assert croncord("user", "remove", "ada")[2] == "Tokens that they made go on: hers.\n"
+    assert (
+        croncord("user", "remove", "ada")[2]
+        == "API tokens created by this user remain valid: hers.\n"
+    )
     assert croncord("user", "list")[1] == ""
 
 
@@ -176,7 +193,7 @@ def test_a_setup_link_is_printed_alone(croncord, node):
     status, out, err = croncord("setup-link")
     assert status == 0
     assert out.startswith(f"{node.url}/setup?token=")
-    assert err.startswith("It works once, and expires in 15 min")
+    assert err.startswith("The link works once and expires in 15 min")
     assert len(node.state.links) == 1
 
 
@@ -186,7 +203,7 @@ def test_a_join_token_is_printed_as_the_whole_command_for_the_new_machine(cronco
     (line,) = out.splitlines()
     assert line.startswith("CRONCORD_JOIN_TOKEN=join_")
     assert " croncord serve --join " in line
-    assert "not shown again" in err
+    assert "will not be shown again" in err
     made = json.loads(croncord("cluster", "join-token", "--uses", "3", "--json")[1])
     assert (made["uses"], made["role"], made["command"].count(made["token"])) == (3, "auto", 1)
     settings = tomllib.loads(croncord("cluster", "join-token", "--settings")[1])
@@ -200,23 +217,27 @@ def test_a_join_token_is_printed_as_the_whole_command_for_the_new_machine(cronco
 def test_the_last_voter_cannot_leave(croncord):
     status, _, err = croncord("node", "leave")
     assert status == 6
-    assert "n1 is the only node that votes" in err
+    assert "n1 is the only voter in the cluster" in err
 
 
 def test_recovery_refuses_where_no_node_has_run(croncord, tmp_path):
     status, _, err = croncord("cluster", "recover", "--data-dir", str(tmp_path / "none"))
     assert status == 2
-    assert "no node has run there" in err
+    assert "no node has used it as its data directory" in err
 
 
 @pytest.mark.parametrize(
     ("voters", "observers", "words"),
     [
-        (1, 0, "One node votes, and decides alone; when it fails, nothing is launched."),
-        (2, 0, "2 of them are a majority, so both must run. A third voter would let one fail."),
-        (3, 0, "3 nodes vote; 2 of them are a majority, so one may fail."),
-        (4, 0, "3 of them are a majority, so one may fail; 3 voters would survive as many."),
-        (5, 1, "so 2 may fail. 1 observer more without a vote."),
+        (1, 0, "The cluster has 1 voter. If it fails, no runs start."),
+        (
+            2,
+            0,
+            "needs 2 for a quorum, so both must be up. Add a third voter to tolerate 1 failure.",
+        ),
+        (3, 0, "The cluster has 3 voters and needs 2 for a quorum, so it tolerates 1 failure."),
+        (4, 0, "needs 3 for a quorum, so it tolerates 1 failure, the same as with 3 voters."),
+        (5, 1, "so it tolerates 2 failures. It also has 1 non-voting observer."),
     ],
 )
 def test_the_arithmetic_of_a_majority_is_said_in_words(voters, observers, words):
@@ -230,13 +251,15 @@ def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_
     croncord, node
 ):
     node.state.level = 1
-    assert croncord("cluster", "hold-level")[1].startswith("Held: ")
-    assert f"level    1 of {LEVEL}: token:admin holds it (cron" in croncord("cluster", "status")[1]
-    assert croncord("cluster", "release-level")[1].startswith("Released: ")
-    assert f"level    1 of {LEVEL}: rises in a moment\n" in croncord("cluster", "status")[1]
+    assert croncord("cluster", "hold-level")[1].startswith("Feature level held. ")
+    assert (
+        f"feature level  1 of {LEVEL}: held by token:admin (to" in croncord("cluster", "status")[1]
+    )
+    assert croncord("cluster", "release-level")[1].startswith("Hold released. ")
+    assert f"feature level  1 of {LEVEL}: will rise shortly\n" in croncord("cluster", "status")[1]
     node.state.level = LEVEL
-    assert f"level    {LEVEL}\n" in croncord("cluster", "status")[1]
-    assert "its way back is a backup" in croncord("cluster", "hold-level")[1]
+    assert f"feature level  {LEVEL}\n" in croncord("cluster", "status")[1]
+    assert "to roll it back, restore a backup" in croncord("cluster", "hold-level")[1]
 
 
 def test_the_status_names_the_nodes_that_must_be_upgraded():
@@ -250,8 +273,8 @@ def test_the_status_of_hundreds_of_machines_names_those_that_want_a_look(croncor
     crowd_of_nodes(node.office, 500)
     _, out, err = croncord("cluster", "status")
     first, *lines = out.splitlines()
-    assert first.startswith("13 nodes are down: n1 leads, 489 of 502 nodes up")
+    assert first.startswith("13 nodes are down: n1 is the leader, 489 of 502 nodes up")
     assert sum(" is draining: " in line for line in lines) == 3
     assert sum("does not report" in line or "has not reported" in line for line in lines) == 3
     assert len(lines) < 50
-    assert err == "480 machines more: croncord node list\n"
+    assert err == "480 more nodes not shown. See `croncord node list`.\n"

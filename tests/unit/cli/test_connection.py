@@ -88,7 +88,7 @@ def test_a_token_file_that_is_missing_is_told_by_name(tmp_path):
 
 
 def test_a_token_with_a_line_break_inside_is_refused_before_it_is_sent():
-    with pytest.raises(ConfigError, match="characters that no token has"):
+    with pytest.raises(ConfigError, match="contains invalid characters"):
         find_connection(None, "abc\r\nX-Header: 1", {})
 
 

@@ -38,13 +38,11 @@ def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(cron
     status, out, err = run_import(croncord, cron_d)
     assert status == 1
     assert "At 23:59 every day, /bin/sh runs" in out
-    assert "Line 6 is not imported: never fires" in out
-    assert "3 jobs (3 created), 1 line refused." in out
+    assert "Line 6 is not imported: never runs" in out
+    assert "3 jobs (3 created), 1 line rejected." in out
     assert "created       sysstat-debian-sa1\n" in out
-    assert f"refused       {cron_d}/sysstat, line 6: never fires" in out
-    assert (
-        err == f"note: {cron_d}/php.dpkg-old is left out; cron does not read a file of that name\n"
-    )
+    assert f"rejected      {cron_d}/sysstat, line 6: never runs" in out
+    assert err == f"note: skipped {cron_d}/php.dpkg-old: cron ignores files with such a name\n"
     first = node.job("sysstat-debian-sa1")
     assert first.schedule == ("5-55/10 * * * *",)
     assert (first.user, first.timezone, first.overlap) == ("root", "Europe/Berlin", "allow")
@@ -57,7 +55,7 @@ def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(cron
 def test_importing_again_finds_everything_there(croncord, node, cron_d):
     run_import(croncord, cron_d)
     _, out, _ = run_import(croncord, cron_d)
-    assert "3 jobs (3 there already), 1 line refused." in out
+    assert "3 jobs (3 unchanged), 1 line rejected." in out
     assert all(job.version == 1 for job in node.state.jobs.values())
 
 
@@ -80,8 +78,11 @@ def test_a_job_that_was_not_imported_is_never_replaced(croncord, node, cron_d):
     node.do(node.office.job("sysstat-debian-sa1", script="mine\n"))
     status, out, _ = run_import(croncord, cron_d)
     assert status == 1
-    assert "line 4: a job named sysstat-debian-sa1 exists that was not imported" in out
-    assert "2 jobs (2 created), 2 lines refused." in out
+    assert (
+        "line 4: a job named sysstat-debian-sa1 already exists and was not created by an import"
+        in out
+    )
+    assert "2 jobs (2 created), 2 lines rejected." in out
     assert node.job("sysstat-debian-sa1").script == "mine\n"
     assert run_import(croncord, cron_d, "--prefix", "web1-")[1].count("created       web1-") == 3
 
@@ -90,7 +91,7 @@ def test_a_dry_run_needs_no_node(croncord, node, cron_d, monkeypatch):
     monkeypatch.setenv("CRONCORD_URL", "http://127.0.0.1:1")
     status, out, _ = run_import(croncord, cron_d, "--dry-run")
     assert status == 1
-    assert out.endswith("\n3 jobs, 1 line refused.\n")
+    assert out.endswith("\n3 jobs, 1 line rejected.\n")
     assert "    job sysstat-debian-sa1\n" in out
     assert node.state.jobs == {}
 
@@ -106,7 +107,7 @@ def test_the_account_of_the_lines_can_be_json(croncord, cron_d):
     assert lines[2]["setting"]
     assert lines[3]["remarks"]
     assert (lines[4]["job"], lines[4]["change"]) == ("sysstat-debian-sa1", "create")
-    assert lines[6]["refused"].startswith("never fires")
+    assert lines[6]["refused"].startswith("never runs")
 
 
 def test_a_users_own_crontab_may_come_from_standard_input(croncord, node, tmp_path, monkeypatch):
@@ -222,8 +223,8 @@ def test_a_crontab_may_come_from_any_program(croncord, tmp_path, data, jobs):
 @pytest.mark.parametrize(
     ("options", "line", "told"),
     [
-        (["--system"], "0 3 * * * no-such-user9 /srv/run.py", "there is no user no-such-user9"),
-        ([], "0 3 * * * root /usr/bin/true", "if this is a system crontab, give --system"),
+        (["--system"], "0 3 * * * no-such-user9 /srv/run.py", "user no-such-user9 does not exist"),
+        ([], "0 3 * * * root /usr/bin/true", "if this is a system crontab, use --system"),
         (["--system"], "0 3 * * * root /usr/bin/true", ""),
         ([], "0 3 * * * /usr/bin/true", ""),
     ],

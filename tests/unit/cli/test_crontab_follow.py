@@ -38,18 +38,21 @@ def test_an_edited_crontab_changes_its_jobs_and_removes_those_whose_lines_are_go
     _, out, _ = imported(AFTER)
     assert "~ update app-sync-2\n" in out
     assert '    schedule: ["0 18 * * *"] → ["0 19 * * *"]\n' in out
-    assert "stays         app-report: its line is gone; --yes removes it\n" in out
-    assert "2 jobs (1 updated, 1 there already), 0 lines refused." in out
+    assert (
+        "kept          app-report: its crontab line was removed; use --yes to delete the job\n"
+        in out
+    )
+    assert "2 jobs (1 updated, 1 unchanged), 0 lines rejected." in out
     assert len(node.state.jobs) == 3
-    assert "removed       app-report\n" in imported(AFTER, "--yes")[1]
+    assert "deleted       app-report\n" in imported(AFTER, "--yes")[1]
     assert schedules(node) == {"app-sync": ("0 6 * * *",), "app-sync-2": ("0 19 * * *",)}
-    assert "2 jobs (2 there already), 0 lines refused." in imported(AFTER)[1]
+    assert "2 jobs (2 unchanged), 0 lines rejected." in imported(AFTER)[1]
 
 
 def test_lines_that_change_places_change_no_job(node, imported):
     imported(BEFORE)
     lines = BEFORE.splitlines(keepends=True)
-    assert "3 jobs (3 there already)" in imported("".join(reversed(lines)))[1]
+    assert "3 jobs (3 unchanged)" in imported("".join(reversed(lines)))[1]
     assert all(job.version == 1 for job in node.state.jobs.values())
 
 
@@ -57,7 +60,7 @@ def test_a_dry_run_shows_the_difference_and_changes_nothing(node, imported):
     imported(BEFORE)
     _, out, _ = imported(AFTER, "--dry-run", "--yes")
     assert "~ update app-sync-2\n" in out
-    assert "2 jobs (1 to update, 1 there already), 0 lines refused." in out
+    assert "2 jobs (1 to update, 1 unchanged), 0 lines rejected." in out
     assert len(node.state.jobs) == 3
     assert schedules(node)["app-sync-2"] == ("0 18 * * *",)
 
@@ -69,8 +72,8 @@ def test_what_was_changed_here_stays_and_is_told(croncord, node, imported):
     )
     croncord("job", "edit", "app-report", "--schedule", "0 4 * * *", "--script", str(__file__))
     _, out, _ = imported(BEFORE.replace("0 18", "0 17").replace("5 5", "6 6"))
-    assert "    stays as it was changed here: description, overlap\n" in out
-    assert "    stays as it was changed here: schedule, script\n" in out
+    assert "    edited in CronCord, not overwritten: description, overlap\n" in out
+    assert "    edited in CronCord, not overwritten: schedule, script\n" in out
     sync, report = node.job("app-sync-2"), node.job("app-report")
     assert (sync.schedule, sync.overlap, sync.description) == (("0 17 * * *",), "skip", "noon")
     assert sync.tags == ("a",)
@@ -109,7 +112,7 @@ def test_jobs_may_run_anywhere_if_that_is_said(node, imported):
 def test_a_node_that_there_is_not_is_refused(node, imported):
     status, _, err = imported("0 1 * * * a\n", "--node", "n7")
     assert status == 2
-    assert "there is no node n7" in err
+    assert "node n7 not found" in err
     assert not node.state.jobs
 
 
@@ -131,15 +134,15 @@ def test_who_paused_a_job_by_hand_finds_it_paused(croncord, node, imported):
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("", "its whole crontab is gone"),
-        ("A=b\n", "its whole crontab is gone"),
-        ("61 5 * * * /opt/app/report.sh\n", "line 1, which is refused, may be its"),
+        ("", "the job's whole crontab is empty or missing"),
+        ("A=b\n", "the job's whole crontab is empty or missing"),
+        ("61 5 * * * /opt/app/report.sh\n", "the job may belong to line 1, which was rejected"),
     ],
 )
 def test_a_job_stays_while_it_is_doubtful_that_it_should_end(node, imported, text, told):
     imported("5 5 * * * /opt/app/report.sh\n")
     _, out, _ = imported(text, "--yes")
-    assert f"stays         app-report: {told}" in out
+    assert f"kept          app-report: {told}" in out
     assert len(node.state.jobs) == 1
 
 
@@ -151,7 +154,7 @@ def test_a_file_that_is_gone_from_its_directory_is_told(croncord, node, tmp_path
     croncord(*arguments)
     (tmp_path / "d" / "b").unlink()
     _, out, _ = croncord(*arguments)
-    assert "stays         b-true: its whole crontab is gone" in out
+    assert "kept          b-true: the job's whole crontab is empty or missing" in out
     assert len(node.state.jobs) == 2
 
 
@@ -170,8 +173,8 @@ def test_jobs_that_release_0_1_0_imported_are_recognised(node, imported, tmp_pat
         }
         node.do(node.office.job(name, **{**fields, **more}))
     _, out, _ = imported(AFTER, "--yes")
-    assert "2 jobs (2 updated), 0 lines refused." in out
-    assert "stays         app-report: this crontab has no line for it" in out
+    assert "2 jobs (2 updated), 0 lines rejected." in out
+    assert "kept          app-report: this crontab has no line for the job" in out
     assert schedules(node) == {
         "app-sync": ("0 6 * * *",),
         "app-sync-81c3": ("0 19 * * *",),
@@ -180,16 +183,16 @@ def test_jobs_that_release_0_1_0_imported_are_recognised(node, imported, tmp_pat
     first, second = node.job("app-sync"), node.job("app-sync-81c3")
     assert (first.overlap, first.target.nodes, first.misfire.policy) == ("skip", ("n1",), "skip")
     assert (second.overlap, second.tags) == ("allow", ("kept",))
-    assert "2 jobs (2 there already)" in imported(AFTER)[1]
+    assert "2 jobs (2 unchanged)" in imported(AFTER)[1]
 
 
 def test_while_a_cluster_is_upgraded_jobs_are_made_as_the_older_release_makes_them(node, imported):
     node.state.level = 1
-    assert imported(BEFORE + "@reboot a\n")[1].count("refused       ") == 1
-    assert "2 jobs (1 updated, 1 there already)" in imported(AFTER.partition("\n")[2])[1]
+    assert imported(BEFORE + "@reboot a\n")[1].count("rejected      ") == 1
+    assert "2 jobs (1 updated, 1 unchanged)" in imported(AFTER.partition("\n")[2])[1]
     node.state.level = 2
     assert "2 jobs (2 updated)" in imported(AFTER)[1]
-    assert "2 jobs (2 there already)" in imported(AFTER)[1]
+    assert "2 jobs (2 unchanged)" in imported(AFTER)[1]
     assert node.job("app-sync").origin.line == "0 6 * * * /opt/app/sync.sh"
 
 
@@ -201,7 +204,7 @@ def test_jobs_without_a_line_are_in_the_json_too(imported):
 
 def test_what_runs_at_the_start_of_a_machine_stays_there(node, imported):
     _, out, _ = imported("@reboot /srv/start\n0 1 * * * a\n", "--any-node")
-    assert "When its machine has started, /bin/sh runs `/srv/start`" in out
+    assert "At boot, /bin/sh runs `/srv/start`" in out
     target = node.job("app-start").target
     assert (target.nodes, target.on_boot) == (("n1",), True)
     assert node.job("app-start").schedule == ("@manual",)
@@ -214,7 +217,7 @@ def test_of_a_crontab_that_nobody_names_no_job_is_removed(croncord, node, tmp_pa
         with (tmp_path / "list").open() as source:
             monkeypatch.setattr("sys.stdin", source)
             _, out, _ = croncord("crontab", "import", "-", "--yes")
-    assert "stays         crontab-a: this crontab has no line for it" in out
+    assert "kept          crontab-a: this crontab has no line for the job" in out
     assert sorted(schedules(node)) == ["crontab-a", "crontab-b"]
 
 

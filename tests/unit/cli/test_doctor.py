@@ -39,10 +39,20 @@ def cluster(*nodes, **changes):
 @pytest.mark.parametrize(
     ("told", "check", "verdict", "words"),
     [
-        (cluster({}, {}, {}, leader=None), "quorum", "bad", "An election takes a second or two"),
-        (cluster({}, {}, {}, quorum=False), "quorum", "bad", "nothing is launched"),
+        (
+            cluster({}, {}, {}, leader=None),
+            "quorum",
+            "bad",
+            "A leader election takes a second or two",
+        ),
+        (cluster({}, {}, {}, quorum=False), "quorum", "bad", "no runs start"),
         (cluster({}, voters=1, majority=1, survives=0), "spare", "warning", "Join two more"),
-        (cluster({}, {}, voters=2, majority=2, survives=0), "spare", "warning", "Add one node"),
+        (
+            cluster({}, {}, voters=2, majority=2, survives=0),
+            "spare",
+            "warning",
+            "Add or remove a node",
+        ),
         (cluster({}, {}, {}, paused=True), "pause", "warning", "cluster resume"),
         (cluster({}, {"state": "down", "role": "observer"}), "nodes", "bad", "node remove n2"),
         (cluster({}, {"state": "draining"}, {}), "nodes", "warning", "node undrain n2"),
@@ -56,13 +66,18 @@ def cluster(*nodes, **changes):
             cluster({}, {"clock_offset_ms": 172_800_000}, {}),
             "clocks",
             "bad",
-            "2 d ahead of the cluster's time, so it gets no work",
+            "2 d ahead of the cluster's time, so no runs are assigned to it",
         ),
         (cluster({}, {"version": "1.1"}, {}), "versions", "warning", "1.0 on 2 nodes"),
         (cluster({}, {"tzdata": "2025.2"}, {}), "time zones", "warning", "2025.2 on 1 node"),
         (cluster({}, {"disk": {"used_bytes": 90, "total_bytes": 100}}), "disks", "warning", "90 %"),
         (cluster({}, {"disk": {"used_bytes": 99, "total_bytes": 100}}), "disks", "bad", "99 %"),
-        (cluster({}, {"applied_index": 100}), "copies of the state", "warning", "4900 entries"),
+        (
+            cluster({}, {"applied_index": 100}),
+            "copies of the state",
+            "warning",
+            "4900 Raft log entries",
+        ),
     ],
 )
 def test_each_fault_is_named_with_what_to_do(told, check, verdict, words):
@@ -89,7 +104,7 @@ def test_a_cluster_is_examined_through_any_node(croncord):
     status, out, _ = croncord("doctor")
     assert status == 0
     assert "is open" in out
-    assert "n1 leads with a majority" in out
+    assert "n1 is the leader and has a quorum" in out
     assert "Join two more nodes: croncord cluster join-token" in out
     told = json.loads(croncord("doctor", "--json")[1])
     assert {finding["verdict"] for finding in told} == {"ok", "warning"}
@@ -100,7 +115,7 @@ def test_a_closed_port_is_bad_and_says_what_to_do(croncord):
         unused.bind(("127.0.0.1", 0))
         status, out, _ = croncord("doctor", "--url", f"http://127.0.0.1:{unused.getsockname()[1]}")
     assert status == 1
-    assert "Start the node there" in out
+    assert "Start the node on that host" in out
 
 
 def test_a_refused_token_is_told_apart_from_a_closed_port(croncord):
@@ -125,9 +140,9 @@ def test_a_node_of_this_machine_that_does_not_start_has_left_word_why(
             raise taken
         status, out, _ = croncord("doctor", "--url", url)
         assert status == 1
-        assert "ended at 2026-11-24 00:00:00 UTC: http: cannot listen on that" in out
+        assert "exited at 2026-11-24 00:00:00 UTC: http: cannot listen on that" in out
         assert "Stop what uses the port." in out
-        assert "Start the node there" not in out
+        assert "Start the node on that host" not in out
         with noting_failure(tmp_path, lambda: AT):
             assert "cannot listen" not in croncord("doctor", "--url", url)[1]
 
@@ -149,7 +164,7 @@ FAILED = "LoadState=loaded\nActiveState=failed\nResult=exit-code\nInvocationID=5
             "Failed at step CHDIR\nFailed to start",
             ("start: Failed at step CHDIR", "journalctl"),
         ),
-        (FAILED, "", ("start: it ended with exit-code", "journalctl")),
+        (FAILED, "", ("start: systemd reports the result exit-code", "journalctl")),
     ],
 )
 def test_systemd_knows_why_the_service_of_this_machine_does_not_run(

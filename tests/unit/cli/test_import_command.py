@@ -26,18 +26,21 @@ def test_a_dry_run_shows_old_and_new_runs_and_why_something_is_refused(dry_run):
     status, out, _ = dry_run("cronicle", CRONICLE)
     assert status == 1
     assert "  job Nightly backup: 30 2 * * *, Europe/Berlin (At 02:30 every day)" in out
-    assert "old and new alike" in out
-    assert "First weekday\n  is not imported: it asks for days of the month and weekdays" in out
-    assert "Fetch a page\n  is not imported: it runs the plugin urlplug" in out
-    assert "note: notify_fail (ops@example.net) is not taken over" in out
-    assert "5 jobs, 3 with notes; 2 refused." in out
+    assert "(same as in the old scheduler)" in out
+    assert (
+        "First weekday\n  not imported: the event requires both the day of the month and the weekday"
+        in out
+    )
+    assert "Fetch a page\n  not imported: the event uses the plugin urlplug" in out
+    assert "note: notify_fail (ops@example.net) is not imported" in out
+    assert "5 jobs, 3 with notes; 2 rejected." in out
 
 
 def test_events_of_cronicle_become_jobs_that_do_the_same(croncord, node):
     status, out, _ = croncord("import", "cronicle", CRONICLE)
     assert status == 1
-    assert "No node has the label group=Databases yet, for Nightly backup." in out
-    assert "No node has the name cron1.example.net yet, for Business hours." in out
+    assert "No node has the label group=Databases yet. Affected jobs: Nightly backup." in out
+    assert "No node has the name cron1.example.net yet. Affected jobs: Business hours." in out
     backup = node.job("Nightly backup")
     assert backup.schedule == ("30 2 * * *",)
     assert (backup.timezone, backup.dst) == ("Europe/Berlin", "every")
@@ -74,7 +77,7 @@ def test_importing_again_changes_nothing_and_keeps_what_a_person_has_set(croncor
     croncord("job", "resume", "Business hours")
     croncord("job", "edit", "Business hours", "--nice", "5")
     _, out, _ = croncord("import", "cronicle", CRONICLE, "--paused")
-    assert "5 jobs, 5 there already" in out
+    assert "5 jobs, 5 unchanged" in out
     assert not node.job("Business hours").paused
     assert node.job("Business hours").nice == 5
 
@@ -121,10 +124,10 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
     items = {item["old"]: item for item in json.loads(out)}
     refused = {name: item["refused"] for name, item in items.items() if item["refused"]}
     assert refused == {
-        "page": "its executor is http; only shell is imported",
-        "after-page": "it runs after page, which is not imported",
-        "two": "it runs on 2 of the nodes with its tags; here on one or on all",
-        "payload": "its executor_config has payload, which cannot be kept",
+        "page": "the job uses the executor http; only the shell executor is supported",
+        "after-page": "the job depends on page, which is not imported",
+        "two": "the job runs on 2 of the matching nodes, but CronCord supports only one node or all",
+        "payload": "executor_config has unsupported fields: payload",
     }
     assert items["backup"]["same_runs"] is True
     assert items["either"]["same_runs"] is True
@@ -136,17 +139,20 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
 def test_a_job_of_the_same_name_that_was_not_imported_is_left_alone(croncord, node):
     node.do(node.office.job("backup"))
     _, out, _ = croncord("import", "dkron", DKRON)
-    assert "refused       backup: a job named backup exists that was not imported" in out
+    assert (
+        "rejected      backup: a job named backup already exists and was not created by an import"
+        in out
+    )
     assert node.job("backup").script == "true\n"
 
 
 @pytest.mark.parametrize(
     ("verb", "text", "words"),
     [
-        ("cronicle", "hello\n", "holds no events of Cronicle"),
-        ("cronicle", '{"rows": [', "is not JSON"),
-        ("dkron", '[{"id": 1}]', "holds no jobs of Dkron"),
-        ("dkron", "nope", "is not JSON"),
+        ("cronicle", "hello\n", "contains no Cronicle events"),
+        ("cronicle", '{"rows": [', "is not valid JSON"),
+        ("dkron", '[{"id": 1}]', "contains no Dkron jobs"),
+        ("dkron", "nope", "is not valid JSON"),
     ],
 )
 def test_a_file_of_something_else_is_refused(dry_run, tmp_path, verb, text, words):
@@ -170,4 +176,6 @@ def test_a_job_that_came_from_a_crontab_is_not_taken_for_one_of_dkron(croncord, 
     croncord("crontab", "import", str(tmp_path / "lines"), "--tz", "UTC")
     assert node.job("lines-backup").schedule == ("0 1 * * *",)
     _, out, _ = croncord("import", "dkron", DKRON, "--prefix", "lines-")
-    assert f"a job named lines-backup exists that came from {tmp_path}/lines on " in out
+    assert (
+        f"a job named lines-backup already exists and was imported from {tmp_path}/lines on " in out
+    )

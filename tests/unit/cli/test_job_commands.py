@@ -28,7 +28,7 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     )  # fmt: skip
     assert (status, out) == (
         0,
-        "Created backup. No run starts by itself until `croncord job resume backup`.\n",
+        "Created backup. No scheduled runs start until you run `croncord job resume backup`.\n",
     )
     spec = node.job("backup")
     assert spec.schedule == ("30 2 * * *",)
@@ -72,8 +72,8 @@ def test_a_created_job_tells_when_it_is_due_next(croncord, script):
 
 def test_a_job_of_its_machine_s_start_is_shown_as_one(croncord, script):
     _, out, _ = croncord("job", "create", "a", "--on-boot", "--script", script)
-    assert out == "Created a. It runs when its machine has started.\n"
-    assert croncord("job", "show", "a")[1].startswith("a runs when its machine has started.\n")
+    assert out == "Created a. It runs when its host boots.\n"
+    assert croncord("job", "show", "a")[1].startswith("a runs when its host boots.\n")
     assert " at boot " in croncord("job", "list")[1]
 
 
@@ -88,9 +88,9 @@ def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, sc
     options = ["--script", script, "--cpu-percent", "50"]
     status, _, err = croncord("job", "create", "cpu", *options)
     assert status == 0
-    assert "No matching node can hold runs to limits.cpu_percent now" in err
+    assert "No matching node can currently enforce limits.cpu_percent" in err
     assert croncord("job", "run", "cpu")[0] == 0
-    assert "no matching node may use control groups" in croncord("job", "why", "cpu")[1]
+    assert "no matching node can use cgroups" in croncord("job", "why", "cpu")[1]
 
 
 def test_a_script_may_come_from_standard_input(croncord, node, script, monkeypatch):
@@ -105,7 +105,7 @@ def test_a_script_may_come_from_standard_input(croncord, node, script, monkeypat
     [
         (["--schedule", "61 * * * *"], "schedule: "),
         (["--tz", "Mars/Olympus"], "timezone: 'Mars/Olympus' is not a known time zone"),
-        (["--user", "a b"], "user: must be the name of a user"),
+        (["--user", "a b"], "user: must be a Unix user name"),
         (["--working-directory", "tmp"], "working_directory: must be an absolute path"),
         (["--retries", "1000"], "retries.count: must be a whole number from 0 to 100"),
     ],
@@ -119,12 +119,12 @@ def test_a_wrong_value_is_told_by_its_field_with_status_2(croncord, script, opti
 def test_all_wrong_values_are_told_at_once(croncord, script):
     options = ["--schedule", "61 * * * *", "--tz", "Mars"]
     _, _, err = croncord("job", "create", "a", "--script", script, *options)
-    assert err.startswith("error: 2 values are wrong\n  timezone: ")
+    assert err.startswith("error: 2 values are invalid\n  timezone: ")
     assert "\n  schedule: " in err
 
 
 @pytest.mark.parametrize(
-    ("content", "said"), [(None, "cannot be read"), (b"\x7fELF\xff\xfe", "no text has")]
+    ("content", "said"), [(None, "cannot be read"), (b"\x7fELF\xff\xfe", "contains binary data")]
 )
 def test_a_script_that_cannot_be_used_is_refused(croncord, tmp_path, content, said):
     path = tmp_path / "file"
@@ -175,7 +175,7 @@ def test_options_of_edit_change_just_their_fields(croncord, node, script):
         "job", "edit", "a", "--env", "B=2", "--tag", "y", "--schedule", "@daily", "--no-paused"
     )
     assert status == 0
-    assert out.startswith("Changed a. Next run: ")
+    assert out.startswith("Updated a. Next run: ")
     spec = node.job("a")
     assert spec.environment == {"A": "1", "B": "2"}
     assert (spec.tags, spec.owner) == (("y",), "me")
@@ -202,7 +202,7 @@ def test_edit_opens_the_whole_job_in_the_editor(croncord, node, script, editor, 
     croncord("job", "create", "a", "--script", script, "--retries", "1")
     seen = editor('s/^timezone = .*/timezone = "Europe\\/Paris"/; s/^name = "a"/name = "b"/')
     status, out, _ = croncord("job", "edit", "a")
-    assert (status, out.split(".")[0]) == (0, "Changed b")
+    assert (status, out.split(".")[0]) == (0, "Updated b")
     assert "script = '''\n#!/bin/sh\necho done\n'''" in seen.read_text()
     assert node.job("b").timezone == "Europe/Paris"
     assert node.job("b").retries.count == 1
@@ -221,7 +221,7 @@ def test_a_text_that_was_left_alone_changes_nothing(croncord, node, script, edit
     ("sed", "said"),
     [
         ('s/^timezone = .*/timezone = "Mars"/', "timezone: 'Mars' is not a known time zone"),
-        ("s/^name = .*/name = /", "this is not TOML"),
+        ("s/^name = .*/name = /", "invalid TOML"),
         ("s/^overlap =/overlep =/", "did you mean overlap?"),
     ],
 )
@@ -232,7 +232,7 @@ def test_a_text_that_is_refused_is_kept(croncord, script, editor, tmp_path, sed,
     assert status == 2
     assert said in err
     (kept,) = tmp_path.glob("croncord-*.toml")
-    assert f"Your text is kept in {kept}." in err
+    assert f"Your edits are saved in {kept}." in err
 
 
 def test_an_edit_does_not_undo_what_somebody_else_saved_meanwhile(croncord, node, script, editor):
@@ -241,7 +241,7 @@ def test_an_edit_does_not_undo_what_somebody_else_saved_meanwhile(croncord, node
     editor(f'1e {other}\ns/^timezone = .*/timezone = "Europe\\/Paris"/')
     status, _, err = croncord("job", "edit", "a")
     assert status == 6
-    assert "kept in" in err
+    assert "saved in" in err
     assert (node.job("a").owner, node.job("a").timezone) == ("somebody", "UTC")
 
 
@@ -250,13 +250,13 @@ def test_an_editor_that_cannot_be_started_is_told(croncord, script, monkeypatch)
     monkeypatch.setenv("VISUAL", "/nowhere/editor")
     status, _, err = croncord("job", "edit", "a")
     assert status == 2
-    assert "hint: Set EDITOR." in err
+    assert "hint: Set the EDITOR environment variable." in err
 
 
 def test_pause_resume_and_delete(croncord, node, script):
     croncord("job", "create", "a", "--script", script, "--schedule", "@daily")
     assert croncord("job", "pause", "a")[1] == (
-        "Paused a. No run starts by itself until `croncord job resume a`.\n"
+        "Paused a. No scheduled runs start until you run `croncord job resume a`.\n"
     )
     assert node.job("a").paused
     assert croncord("job", "resume", "a")[1].startswith("Resumed a. Next run: ")

@@ -24,10 +24,10 @@ def test_what_a_version_changed_is_shown_line_by_line(croncord, node, tmp_path):
     saved_thrice(croncord, tmp_path)
     assert "  -echo one\n  +echo two\n" in croncord("job", "versions", "backup", "3")[1]
     assert "  - 0 2 * * *\n  + 0 3 * * *\n" in croncord("job", "versions", "backup", "2")[1]
-    assert "The oldest that is kept." in croncord("job", "versions", "backup", "1")[1]
+    assert "This is the oldest stored version." in croncord("job", "versions", "backup", "1")[1]
     status, _, err = croncord("job", "versions", "backup", "9")
     assert status == 5
-    assert "Those kept are 3, 2, 1." in err
+    assert "Available versions: 3, 2, 1." in err
 
 
 def test_an_earlier_version_is_restored_as_the_newest(croncord, node, tmp_path):

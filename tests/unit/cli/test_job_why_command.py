@@ -7,11 +7,13 @@ def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node
     status, out, _ = croncord("job", "why", "backup")
     lines = out.splitlines()
     assert status == 0
-    assert lines[0] == "It failed with exit status 1."
-    assert any("user:ada asked for it." in line for line in lines)
-    assert any("n1 took it, and the cluster agreed.  [n1]" in line for line in lines)
+    assert lines[0] == "The run failed with exit status 1."
+    assert any("user:ada requested the run." in line for line in lines)
+    assert any(
+        "n1 accepted the run, and the cluster committed that.  [n1]" in line for line in lines
+    )
     assert "Now:" in lines
-    assert lines[-1] == "Next: No run will start by itself."
+    assert lines[-1] == "Next: No run is scheduled."
 
 
 def test_why_takes_a_time_without_zone_in_the_jobs_zone(croncord, node):

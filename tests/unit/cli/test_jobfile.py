@@ -126,20 +126,20 @@ def test_all_wrong_fields_of_all_files_are_told_at_once(tmp_path):
 @pytest.mark.parametrize(
     ("name", "text", "said"),
     [
-        ("jobs.yaml", "jobs: [", "is not YAML"),
-        ("jobs.yml", "jobs: {}", "describes no jobs"),
-        ("jobs.yaml", "name: a\nname: b\n", "'name' stands here twice"),
-        ("jobs.yaml", "- !!python/object/apply:os.system [x]", "is not YAML"),
-        ("jobs.yaml", "a: *nobody", "is not YAML"),
-        ("jobs.yaml", "[" * 400, "is not YAML"),
-        ("jobs.yaml", "? [a]\n: b\n", "a name must be text"),
-        ("jobs.yaml", "&a [*a]\n", "is not YAML"),
-        ("jobs.toml", "jobs = [", "is not TOML"),
-        ("jobs.json", "{", "is not JSON"),
-        ("jobs.toml", "", "describes no jobs"),
-        ("jobs.toml", "[job]\nx = 1", "describes no jobs"),
-        ("jobs.json", '{"jobs": [1]}', "describes no jobs"),
-        ("jobs.json", "3", "describes no jobs"),
+        ("jobs.yaml", "jobs: [", "is not valid YAML"),
+        ("jobs.yml", "jobs: {}", "defines no jobs"),
+        ("jobs.yaml", "name: a\nname: b\n", "duplicate key 'name'"),
+        ("jobs.yaml", "- !!python/object/apply:os.system [x]", "is not valid YAML"),
+        ("jobs.yaml", "a: *nobody", "is not valid YAML"),
+        ("jobs.yaml", "[" * 400, "is not valid YAML"),
+        ("jobs.yaml", "? [a]\n: b\n", "a key must be a string"),
+        ("jobs.yaml", "&a [*a]\n", "is not valid YAML"),
+        ("jobs.toml", "jobs = [", "is not valid TOML"),
+        ("jobs.json", "{", "is not valid JSON"),
+        ("jobs.toml", "", "defines no jobs"),
+        ("jobs.toml", "[job]\nx = 1", "defines no jobs"),
+        ("jobs.json", '{"jobs": [1]}', "defines no jobs"),
+        ("jobs.json", "3", "defines no jobs"),
     ],
 )
 def test_a_file_that_cannot_be_read_says_why(tmp_path, name, text, said):
@@ -174,15 +174,15 @@ def test_a_job_file_may_be_saved_by_any_program(tmp_path, name, saved):
 @pytest.mark.parametrize(
     ("name", "text", "said"),
     [
-        ("a.json", '{"name": "a", "tags": [], "tags": []}', "'tags' stands twice, in 'a'"),
-        ("a.json", f'{{"version": 1, "jobs": [{AS_JSON}]}}', "'version' is not known beside"),
-        ("a.json", '{"name": "a",\n "nice": NaN}', "NaN is no number"),
+        ("a.json", '{"name": "a", "tags": [], "tags": []}', "duplicate key 'tags' in 'a'"),
+        ("a.json", f'{{"version": 1, "jobs": [{AS_JSON}]}}', "unknown top-level key 'version'"),
+        ("a.json", '{"name": "a",\n "nice": NaN}', "NaN is not a valid JSON number"),
         ("a.json", '{"name": "a",\n "nice" 1}', "line 2 column 9"),
         ("a.json", "[" * 100_000, "nested too deeply"),
         ("a.toml", "a = " + "[" * 100_000, "nested too deeply"),
         ("a.yaml", "name: a\nschedule: */5 * * * *\n", "line 2: put the value in quotes"),
         ("a.yaml", "name: a\nschedule:\n- @daily\n", "line 3: put the value in quotes"),
-        ("a.yaml", "name: a\nretries:\n\tcount: 2\n", "line 3: indent it with spaces"),
+        ("a.yaml", "name: a\nretries:\n\tcount: 2\n", "line 3: indent with spaces"),
         ("a.yaml", BOMB, "more than 1,000,000 values"),
     ],
 )
@@ -194,9 +194,9 @@ def test_a_file_is_refused_with_the_cause_and_where_it_is(tmp_path, name, text, 
 @pytest.mark.parametrize(
     ("name", "text", "remedy"),
     [
-        ("a.toml", f"```toml\n{JOB}```\n", "Leave out the lines with ```"),
-        ("a.toml", 'name =\u00a0"a"', "There is a no-break space"),
-        ("a.json", '{\n\u201cname\u201d: "a"}', "There is a typographic quote"),
+        ("a.toml", f"```toml\n{JOB}```\n", "Remove the Markdown code fences"),
+        ("a.toml", 'name =\u00a0"a"', "contains a non-breaking space"),
+        ("a.json", '{\n\u201cname\u201d: "a"}', "contains a curly quote"),
         ("a.toml", "a = \n# \u00a0", ""),
     ],
 )
@@ -223,7 +223,7 @@ def test_what_a_directory_leaves_out_is_known_and_so_are_the_jobs_in_it(tmp_path
         "inner": tmp_path / "team/inner.json",
     }
     written(tmp_path, "name = 'half'\nscript = '", "half.toml.bak")
-    with pytest.raises(ConfigError, match=r"which jobs does it describe\? .*half\.toml\.bak"):
+    with pytest.raises(ConfigError, match=r"which jobs a skipped file defines: .*half\.toml\.bak"):
         names_left_out(read_jobs(tmp_path).left_out)
 
 

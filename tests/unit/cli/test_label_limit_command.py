@@ -4,7 +4,7 @@ import json
 def test_limits_of_labels_are_set_listed_and_removed(croncord, node):
     assert croncord("cluster", "label-limit") == (0, "", "No label has a limit.\n")
     status, out, _ = croncord("cluster", "label-limit", "gpu = a100", "4")
-    assert (status, out.split()) == (0, ["LABEL", "RUNS", "AT", "ONCE", "gpu=a100", "4"])
+    assert (status, out.split()) == (0, ["LABEL", "MAX", "CONCURRENT", "RUNS", "gpu=a100", "4"])
     croncord("cluster", "label-limit", "zone=b", "0")
     assert dict(node.state.label_limits) == {"gpu=a100": 4, "zone=b": 0}
     croncord("cluster", "label-limit", "gpu=a100", "--remove")

@@ -29,10 +29,13 @@ def draining(node):
 def test_a_rack_is_drained_and_given_back(croncord, racks):
     status, out, _ = croncord("node", "drain", "--label", "rack=a")
     assert status == 0
-    assert out == "3 machines with rack=a get no new runs; what runs there goes on.\n"
+    assert (
+        out
+        == "Draining 3 nodes with rack=a: no new runs start there, and runs in progress continue.\n"
+    )
     assert draining(racks) == ["web-a0", "web-a1", "web-a2"]
     assert croncord("node", "undrain", "--label", "rack=a", "--label", "site=fra")[1] == (
-        "2 machines with rack=a, site=fra get runs again.\n"
+        "Undrained 2 nodes with rack=a, site=fra: new runs can start there again.\n"
     )
     assert draining(racks) == ["web-a0"]
     _, out, err = croncord("node", "drain", "--label", "rack=a", "--json")
@@ -41,19 +44,19 @@ def test_a_rack_is_drained_and_given_back(croncord, racks):
         ("web-a1", True),
         ("web-a2", True),
     ]
-    assert err == "Drained before; undrain gives runs to these too: web-a0.\n"
+    assert err == "Already draining: web-a0. Undraining this label will undrain these nodes too.\n"
 
 
 @pytest.mark.parametrize(
     ("arguments", "status", "told"),
     [
-        (["--label", "rack=z"], 5, "no machine has the label rack=z"),
-        (["--label", "rack="], 2, "'rack=' is not KEY=VALUE"),
-        (["--label", ""], 2, "'' is not KEY=VALUE"),
-        (["--label", "rack"], 2, "'rack' is not KEY=VALUE"),
-        (["--label", "rack=a", "--label", "rack=b"], 2, "'rack' stands twice"),
-        (["--label", "rack=a", "n1"], 2, "give a name or --label, and not both"),
-        ([], 2, "give a name or --label, and not both"),
+        (["--label", "rack=z"], 5, "no node has the label rack=z"),
+        (["--label", "rack="], 2, "'rack=' is not in KEY=VALUE format"),
+        (["--label", ""], 2, "'' is not in KEY=VALUE format"),
+        (["--label", "rack"], 2, "'rack' is not in KEY=VALUE format"),
+        (["--label", "rack=a", "--label", "rack=b"], 2, "'rack' is specified twice"),
+        (["--label", "rack=a", "n1"], 2, "specify either a node name or --label"),
+        ([], 2, "specify either a node name or --label"),
     ],
 )
 def test_nothing_is_drained_that_was_not_meant(croncord, racks, arguments, status, told):
@@ -78,14 +81,17 @@ def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
     monkeypatch.setattr("croncord.cli.node_drain._PAUSE_SECONDS", 0.01)
     status, _, err = croncord("node", "drain", "--label", "rack=a", "--wait")
     assert status == 0
-    assert err == "Waiting for 1 run on web-a1.\nNothing runs there any more.\n"
+    assert err == "Waiting for 1 run on web-a1.\nDrain complete: no active runs remain.\n"
     assert not racks.state.runs_of_node("web-a1")
 
 
 def test_machines_that_are_a_majority_together_are_not_to_be_off_at_once(croncord, racks):
     put(racks, "n1", rack="a")
     _, _, err = croncord("node", "drain", "--label", "rack=a")
-    assert err == ("While all of them are off nothing starts anywhere: they have 1 of 1 vote.\n")
+    assert err == (
+        "These nodes include 1 of 1 voter. "
+        "If they are all down at once, the cluster loses its quorum and no runs start on any node.\n"
+    )
 
 
 def test_machines_are_listed_by_words_state_role_and_label(croncord, racks):
@@ -98,4 +104,4 @@ def test_machines_are_listed_by_words_state_role_and_label(croncord, racks):
     assert names("--version", "9.9") == []
     croncord("node", "drain", "web-b2")
     assert names("--state", "draining", "--label", "rack=b") == ["NAME", "web-b2"]
-    assert croncord("node", "list", "--state", "joining")[2] == "No machine matches.\n"
+    assert croncord("node", "list", "--state", "joining")[2] == "No nodes match.\n"

@@ -14,7 +14,7 @@ def address(tmp_path, text=URL):
 def test_channels_are_made_listed_tested_and_deleted(croncord, node, tmp_path):
     assert croncord("notification", "channels") == (0, "", "There are no channels.\n")
     made = croncord("notification", "set-channel", "chat", "webhook", "--file", address(tmp_path))
-    assert made == (0, "The channel chat leads to https://hooks.example.com/….\n", "")
+    assert made == (0, "Saved channel chat. Destination: https://hooks.example.com/….\n", "")
     croncord("notification", "set-channel", "mail", "email", "--to", "ops@example.com")
     croncord("notification", "set-channel", "pager", "command", "--command", "page")
     status, out, _ = croncord("notification", "channels")
@@ -71,7 +71,7 @@ def test_settings_are_changed_one_by_one(croncord, node, tmp_path):
 
 
 def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node, tmp_path):
-    assert croncord("notification", "list") == (0, "", "Nothing was told.\n")
+    assert croncord("notification", "list") == (0, "", "No notifications found.\n")
     croncord("notification", "set-channel", "chat", "webhook", "--file", address(tmp_path))
     script = tmp_path / "x.sh"
     script.write_text("true\n")
@@ -84,7 +84,7 @@ def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node
     assert (spec.expect_within_seconds, spec.notify.too_long_seconds) == (7200, 600)
     assert (spec.notify.channels, spec.notify.on) == (("chat",), ("failure",))
     out = croncord("job", "show", "backup")[1]
-    assert "a success every 2 h" in out
+    assert "if no run succeeds for 2 h" in out
     assert "failure; to chat" in out
     node.do(node.office.ran(state="failed"))
     out = croncord("notification", "list", "--job", "backup")[1]

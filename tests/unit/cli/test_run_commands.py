@@ -58,7 +58,7 @@ def test_a_run_at_a_later_time_says_when_and_how_it_is_taken_back(croncord, node
     status, out, _ = croncord("job", "run", "backup", "--at", "2198-01-31T22:00:00Z")
     run = out.split()[1]
     assert status == 0
-    assert out.startswith(f"Run {run} of backup starts 2198-01-31 22:00:00 UTC")
+    assert out.startswith(f"Run {run} of backup starts at 2198-01-31 22:00:00 UTC")
     assert f"croncord run kill {run}" in out
     assert node.state.open_runs[run].is_later
 
@@ -118,15 +118,15 @@ def test_a_file_is_tried_without_saving_it(croncord, node, tmp_path, file, text,
     spec = playing.result()
     assert (spec.name, spec.script, spec.environment) == tried
     assert (status, out) == (1, "out\n")
-    assert err.startswith("Trial run ")
+    assert err.startswith("Test run ")
     assert list(node.state.jobs) == [node.state.job_named("backup").id]
 
 
 def test_only_one_job_is_tried_at_a_time(croncord, tmp_path):
     path = tmp_path / "jobs.json"
     path.write_text('{"jobs": [{"name": "a", "script": "1"}, {"name": "b", "script": "1"}]}')
-    assert "describes 2 jobs" in croncord("job", "try", str(path))[2]
-    assert "Leave out --job" in croncord("job", "try", str(path), "--job", "a")[2]
+    assert "defines 2 jobs" in croncord("job", "try", str(path))[2]
+    assert "Omit --job" in croncord("job", "try", str(path), "--job", "a")[2]
 
 
 EVERY_BYTE = bytes(range(256)) * 40
@@ -152,8 +152,8 @@ async def until_printed(first):
 @pytest.mark.usefixtures("job")
 def test_output_comes_back_byte_for_byte(printed, node):
     run = node.do(node.office.ran("backup", EVERY_BYTE, b"caf\xc3", b"\xa9\n"))
-    assert printed("run", "log", run) == EVERY_BYTE + "café\n".encode()
-    assert printed("run", "log", "-f", run) == EVERY_BYTE + "café\n".encode()
+    assert printed("run", "logs", run) == EVERY_BYTE + "café\n".encode()
+    assert printed("run", "logs", "-f", run) == EVERY_BYTE + "café\n".encode()
 
 
 @pytest.mark.usefixtures("job")
@@ -167,8 +167,8 @@ def test_one_stream_can_be_read_alone(printed, node):
         return run
 
     run = node.do(both(node.office))
-    assert printed("run", "log", run) == b"out\nerr\n"
-    assert printed("run", "log", "--stream", "stderr", run) == b"err\n"
+    assert printed("run", "logs", run) == b"out\nerr\n"
+    assert printed("run", "logs", "--stream", "stderr", run) == b"err\n"
 
 
 @pytest.mark.usefixtures("job")
@@ -178,8 +178,8 @@ def test_one_stream_can_be_read_alone(printed, node):
 )
 def test_the_tail_has_exactly_that_many_lines(printed, node, lines, shown):
     run = node.do(node.office.ran("backup", b"1\n2\n3\n", b"4", b"\n5\n6\n", b"7"))
-    assert printed("run", "log", "--tail", lines, run) == shown
-    assert printed("run", "log", "--tail", lines, "-f", run) == shown
+    assert printed("run", "logs", "--tail", lines, run) == shown
+    assert printed("run", "logs", "--tail", lines, "-f", run) == shown
 
 
 @given(st.lists(st.binary(max_size=6).map(lambda b: b.replace(b"\x01", b"\n"))), st.integers(0, 9))
@@ -220,7 +220,7 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
         await node.office.finish(run)
 
     restarting = node.start(restart())
-    assert printed("run", "log", "-f", run) == b"before\nwhile away \xff\nafter\n"
+    assert printed("run", "logs", "-f", run) == b"before\nwhile away \xff\nafter\n"
     restarting.result()
 
 
@@ -236,7 +236,7 @@ def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
         await node.office.finish(run)
 
     writing = node.start(more())
-    assert printed("run", "log", "-f", "--tail", "1", run) == b"3\n4\n"
+    assert printed("run", "logs", "-f", "--tail", "1", run) == b"3\n4\n"
     writing.result()
 
 
@@ -244,7 +244,7 @@ def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
 def test_following_waits_for_a_run_that_has_not_started(printed, node):
     run = node.do(node.office.run("backup"))["id"]
     playing = node.start(play(node.office, b"late\n"))
-    assert printed("run", "log", "--follow", run) == b"late\n"
+    assert printed("run", "logs", "--follow", run) == b"late\n"
     playing.result()
 
 
@@ -253,13 +253,13 @@ def test_a_run_is_killed_once(croncord, node):
     run = node.do(node.office.run("backup"))["id"]
     node.do(node.office.launch(run))
     status, out, _ = croncord("run", "kill", run, "--grace", "3")
-    assert (status, out) == (0, f"Asked for the end of run {run} of backup.\n")
+    assert (status, out) == (0, f"Kill requested for run {run} of backup.\n")
     assert node.state.open_runs[run].kill.grace_seconds == 3
-    assert "pending: the node has not confirmed it yet" in croncord("run", "show", run)[1]
+    assert "pending: the node has not confirmed the kill yet" in croncord("run", "show", run)[1]
     node.do(node.office.finish(run, "killed", signal=15))
     status, _, err = croncord("run", "kill", run)
     assert status == 6
-    assert "ended" in err
+    assert "already finished" in err
 
 
 @pytest.mark.usefixtures("job")
@@ -311,7 +311,7 @@ def test_ctrl_c_while_following_ends_quietly(node):
     run = node.do(node.office.run("backup"))["id"]
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"begun\n"))
-    with start_program("run", "log", "-f", run) as program:
+    with start_program("run", "logs", "-f", run) as program:
         assert program.stdout.readline() == b"begun\n"
         program.send_signal(signal.SIGINT)
         assert program.communicate(timeout=HANG_SECONDS) == (b"", b"")
@@ -321,7 +321,7 @@ def test_ctrl_c_while_following_ends_quietly(node):
 @pytest.mark.usefixtures("job")
 def test_a_reader_that_has_seen_enough_ends_the_command_quietly(node):
     run = node.do(node.office.ran("backup", *[EVERY_BYTE] * 40))
-    with start_program("run", "log", run) as program:
+    with start_program("run", "logs", run) as program:
         program.stdout.read(10)
         program.stdout.close()
         assert program.stderr.read() == b""
@@ -355,9 +355,9 @@ def test_following_goes_through_all_attempts(node, capfdbinary):
     out, err = capfdbinary.readouterr()
     assert (status, out) == (0, b"first\nsecond\n")
     assert b"attempt 2:\n" in err
-    assert main(["run", "log", run]) == 0
+    assert main(["run", "logs", run]) == 0
     assert capfdbinary.readouterr().out == b"second\n"
-    assert main(["run", "log", "--attempt", "1", run]) == 0
+    assert main(["run", "logs", "--attempt", "1", run]) == 0
     assert capfdbinary.readouterr().out == b"first\n"
 
 
@@ -371,7 +371,10 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
     status, out, err = croncord("job", "list")
     assert status == 0
     assert out.splitlines()[1].startswith("a ")
-    assert err == "note: no majority confirmed it in time; this is n1's own copy, 0.0 s old\n"
+    assert (
+        err
+        == "note: no quorum confirmed this data in time; showing the local copy on n1, which is 0.0 s old\n"
+    )
 
 
 @pytest.mark.usefixtures("job")
@@ -380,9 +383,9 @@ def test_output_that_was_cut_short_is_told_as_such(croncord, node):
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"and then\n"))
     losing = node.start(node.office.lose(run))
-    status, out, err = croncord("run", "log", "-f", run)
+    status, out, err = croncord("run", "logs", "-f", run)
     losing.result()
-    assert (status, out, err) == (0, "and then\n", "note: the end of the output is missing\n")
+    assert (status, out, err) == (0, "and then\n", "note: the end of the logs is missing\n")
 
 
 def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
@@ -391,16 +394,16 @@ def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
     failed = node.do(node.office.run("load"))["id"]
     node.do(node.office.launch(failed))
     node.do(node.office.finish(failed, "failed", excerpt="at it\nno \x1b disk\n"))
-    _, shown, _ = croncord("run", "flow", failed)
+    _, shown, _ = croncord("run", "workflow", failed)
     assert r"exit 1: no \x1b disk" in shown
     lines = [line.split() for line in shown.splitlines()]
     assert [line[:2] for line in lines[1:]] == [["load", "failed"], ["sums", "skipped"]]
     assert "cannot start: load did not succeed" in shown
     status, out, _ = croncord("run", "continue", failed, "--env", "DAY=7")
-    assert (status, out.split()[0]) == (0, "load")
+    assert (status, out.split()[:2]) == (0, ["Retrying", "load"])
     (run,) = node.state.open_runs.values()
     assert (run.flow, run.environment) == (failed, {"DAY": "7"})
-    assert json.loads(croncord("run", "flow", run.id, "--json")[1])["state"] == "running"
+    assert json.loads(croncord("run", "workflow", run.id, "--json")[1])["state"] == "running"
 
 
 def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
@@ -413,7 +416,7 @@ def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
     assert status == 0, out + err
     (run,) = node.state.open_runs.values()
     assert (run.given.names, run.environment) == ({"REPORT": "report.csv"}, {"NOTE": "@home"})
-    croncord("run", "files", run.id, "--attempt", "0", "--to", str(tmp_path / "to"))
+    croncord("run", "artifacts", run.id, "--attempt", "0", "--to", str(tmp_path / "to"))
     assert (tmp_path / "to/REPORT/report.csv").read_bytes() == b"a,b\n"
     status, _, err = croncord("job", "run", "load", "--param", f"REPORT=@{tmp_path}/none")
     assert status != 0
@@ -423,12 +426,12 @@ def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
 def test_somebody_else_approves_a_run(croncord, node):
     node.do(node.office.job("load", approver="operator"))
     _, out, _ = croncord("job", "run", "load")
-    assert "waits until somebody else approves it" in out
+    assert "is waiting for approval by another user" in out
     (own,) = node.state.open_runs
     status, _, err = croncord("run", "approve", own)
     assert status != 0
-    assert "who started a run cannot approve it" in err
+    assert "you cannot approve a run that you started" in err
     node.do(node.office.run("load"))
     (run,) = set(node.state.open_runs) - {own}
-    assert croncord("run", "approve", run) == (0, f"Run {run} of load is approved.\n", "")
-    assert croncord("run", "refuse", own, "--note", "no")[1] == f"Run {own} of load is refused.\n"
+    assert croncord("run", "approve", run) == (0, f"Run {run} of load was approved.\n", "")
+    assert croncord("run", "reject", own, "--note", "no")[1] == f"Run {own} of load was rejected.\n"

@@ -21,7 +21,7 @@ def run(node):
 
 
 def test_files_of_a_run_are_listed_and_downloaded(croncord, run, tmp_path):
-    status, out, err = croncord("run", "files", run)
+    status, out, err = croncord("run", "artifacts", run)
     assert status == 0
     assert [line.split()[0] for line in out.splitlines()] == [
         "NAME",
@@ -29,11 +29,11 @@ def test_files_of_a_run_are_listed_and_downloaded(croncord, run, tmp_path):
         "report.csv",
         "sub/two\\nlines",
     ]
-    assert err == "not kept: huge: beyond limits.files_bytes, 1048576\n"
-    assert "3 files, 100.0 kB; 1 not kept" in croncord("run", "show", run)[1]
+    assert err == "not stored: huge: exceeds limits.files_bytes of 1048576 bytes\n"
+    assert "3 files, 100.0 kB; 1 not stored" in croncord("run", "show", run)[1]
     for _ in range(2):  # what is there already is replaced
-        status, out, _ = croncord("run", "files", run, "--to", str(tmp_path / "new"))
-        assert (status, out) == (0, f"3 files in {tmp_path / 'new'}.\n")
+        status, out, _ = croncord("run", "artifacts", run, "--to", str(tmp_path / "new"))
+        assert (status, out) == (0, f"Downloaded 3 files to {tmp_path / 'new'}.\n")
     found = {
         str(path.relative_to(tmp_path / "new")): path.read_bytes()
         for path in (tmp_path / "new").rglob("*")
@@ -43,16 +43,16 @@ def test_files_of_a_run_are_listed_and_downloaded(croncord, run, tmp_path):
 
 
 def test_some_files_are_chosen_by_name(croncord, run, tmp_path):
-    assert croncord("run", "files", run, "report.csv", "--to", str(tmp_path / "one"))[0] == 0
+    assert croncord("run", "artifacts", run, "report.csv", "--to", str(tmp_path / "one"))[0] == 0
     assert [path.name for path in (tmp_path / "one").iterdir()] == ["report.csv"]
-    status, _, err = croncord("run", "files", run, "report.cvs", "--to", str(tmp_path / "two"))
+    status, _, err = croncord("run", "artifacts", run, "report.cvs", "--to", str(tmp_path / "two"))
     assert status != 0
-    assert "the run left no report.cvs" in err
+    assert "artifact not found: report.cvs" in err
     assert not (tmp_path / "two").exists()
 
 
 def test_a_directory_that_cannot_be_written_to_is_named(croncord, run, tmp_path):
     (tmp_path / "file").touch()
-    status, _, err = croncord("run", "files", run, "--to", str(tmp_path / "file"))
+    status, _, err = croncord("run", "artifacts", run, "--to", str(tmp_path / "file"))
     assert status != 0
     assert str(tmp_path / "file") in err

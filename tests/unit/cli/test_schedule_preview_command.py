@@ -25,7 +25,7 @@ def test_a_person_sees_words_then_local_and_utc_times_then_notes(capsys):
     assert status == 0
     assert capsys.readouterr().out.splitlines() == [
         "At 02:30 every day.",
-        "30 2 * * *   zone Europe/Berlin",
+        "30 2 * * *   time zone Europe/Berlin",
         "",
         "in Europe/Berlin         zone  offset  UTC",
         "Sun 2027-03-28 03:00:00  CEST  +02:00  2027-03-28 01:00:00",
@@ -64,8 +64,8 @@ def test_a_policy_can_be_chosen(capsys):
 def test_a_job_that_is_never_due_is_said_to_be_so(capsys):
     assert run("@manual") == 0
     told = capsys.readouterr()
-    assert told.out.startswith("Only when started by hand")
-    assert told.err == "It is not due any more, or never by itself.\n"
+    assert told.out.startswith("Only when started manually")
+    assert told.err == "This schedule has no upcoming run times.\n"
 
 
 def test_a_wrong_expression_is_an_error_for_the_caller_to_report():

@@ -193,16 +193,16 @@ def test_cronies_random_delays_become_jitter_and_spread():
         (
             "CRON_TZ=Asia/Tokyo\nHOME=/srv\nRANDOM_DELAY=5\n@daily bob mail%a%b",
             (
-                "Line 4: At 00:00 every day (Asia/Tokyo), up to 5 minutes late, /bin/sh runs `mail` "
-                "as bob, in /srv, with 2 lines on its standard input, with HOME set."
+                "Line 4: At 00:00 every day (Asia/Tokyo), with a random delay of up to 5 minutes, "
+                "/bin/sh runs `mail` as bob, in /srv, with 2 lines on its standard input, with HOME set."
             ),
         ),
         ("A = b", "Line 1 sets A to 'b' for the lines below."),
         (
             "LOGNAME=x",
             (
-                "Line 1 sets LOGNAME to 'x' for the lines below. (cron sets LOGNAME itself; ignored, "
-                "as cron does)"
+                "Line 1 sets LOGNAME to 'x' for the lines below. (ignored: cron does not let a crontab "
+                "override LOGNAME)"
             ),
         ),
         ("* * * * * root", "Line 1 is not imported: there is no command after the user."),

@@ -91,7 +91,7 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
         "MAILTO=ops@example.org\n0 1 * * * a\n0 2 * * * report | mail $MAILTO\n", system=False
     )
     assert setting.notes == (
-        "mail goes out by notification channels here; the output is kept with each run",
+        "CronCord sends email through notification channels instead, and stores the logs of each run",
     )
     assert plain.environment == {}
     assert using.environment == {"MAILTO": "ops@example.org"}
@@ -100,7 +100,10 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
 @pytest.mark.parametrize(
     ("text", "notes"),
     [
-        ("-0 1 * * * a\n", ("the leading - only keeps cron from logging the start",)),
+        (
+            "-0 1 * * * a\n",
+            ("the leading - is ignored: it only stops cron from logging the start",),
+        ),
         (
             "0 1 * * * a",
             (
@@ -113,14 +116,20 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
             "A=b",
             ("the last line does not end with a newline; Debian's cron would not load this file",),
         ),
-        ("0 1 * * * a\r\n", ("the carriage return at the end was removed; cron would pass it on",)),
-        ("0 1 * * * " + "a" * 1000 + "\n", ("longer than cron's own limit of 999 characters",)),
+        (
+            "0 1 * * * a\r\n",
+            ("the trailing carriage return was removed; cron would treat it as part of the line",),
+        ),
+        (
+            "0 1 * * * " + "a" * 1000 + "\n",
+            ("the command is longer than cron's limit of 999 characters",),
+        ),
         (
             "0 1 * * * a \\\\b\n",
-            (("\\\\ is one backslash, as in Debian's cron; cronie would keep both"),),
+            (("\\\\ is read as one backslash, as in Debian's cron; cronie would keep both"),),
         ),
-        ("LOGNAME=eve\n", ("cron sets LOGNAME itself; ignored, as cron does",)),
-        ("TZ=Asia/Tokyo\n", ("TZ is the zone of the command only; the times are not read in it",)),
+        ("LOGNAME=eve\n", ("ignored: cron does not let a crontab override LOGNAME",)),
+        ("TZ=Asia/Tokyo\n", ("TZ sets the time zone of the command only, not of the schedule",)),
         ("PATH=$PATH:/x\n", ("cron does not expand $ here, and neither does CronCord",)),
     ],
 )
@@ -138,7 +147,7 @@ def test_what_is_unusual_is_noted(text, notes):
                 "@midnight, @hourly, @reboot"
             ),
         ),
-        ("* * * *", "it has fewer than five time columns"),
+        ("* * * *", "the line has fewer than five time fields"),
         ("* * * * *", "there is no command"),
         ("@daily", "there is no command"),
         ("* * * * * %x", "there is no command before the %"),
@@ -150,29 +159,32 @@ def test_what_is_unusual_is_noted(text, notes):
         ("5/10 * * * * a", "minute: Debian's cron does not accept '5/10'"),
         ("? * * * * a", "minute: Debian's cron does not accept '?'"),
         ("1,,2 * * * * a", "minute: Debian's cron does not accept ''"),
-        ("*/0 * * * * a", "minute: a step of 0"),
-        ("1-9/0 * * * * a", "minute: a step of 0"),
+        ("*/0 * * * * a", "minute: the step must not be 0"),
+        ("1-9/0 * * * * a", "minute: the step must not be 0"),
         (
             "0 22-2 * * * a",
             (
-                "hour: the range '22-2' falls, so Debian's cron never runs it; write two ranges "
+                "hour: the range '22-2' is descending, so Debian's cron never runs it; write two ranges "
                 "if it should wrap around"
             ),
         ),
-        ("0 0 30 2 * a", "never fires: 30 February does not exist"),
+        ("0 0 30 2 * a", "never runs: 30 February does not exist"),
         (
             "* * * * * a \\",
-            ("the command ends with a backslash, which in a script would join the next line"),
+            (
+                "the command ends with a backslash, which a script would treat as a line continuation"
+            ),
         ),
-        ("* * * * * a%\\", "the standard input after % would not end with a line end"),
-        ("* * * * * a\x01b", "it holds control characters"),
+        ("* * * * * a%\\", "the standard input after % would not end with a newline"),
+        ("* * * * * a\x01b", "the line contains control characters"),
         (
             "* * * * * a\udce9b",
-            "it is not UTF-8, but probably Windows-1252 or Latin-1; convert the file: iconv -f windows-1252 -t utf-8 OLD > NEW",
+            "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
+            "iconv -f windows-1252 -t utf-8 OLD > NEW",
         ),
-        ("1A=b", "'1A' is not the name of an environment variable"),
+        ("1A=b", "'1A' is not a valid environment variable name"),
         ("A='b", "the quote in the value is not closed"),
-        ("A='b' c", "' c' stands after the closing quote"),
+        ("A='b' c", "unexpected ' c' after the closing quote"),
         ("SHELL=bash", "SHELL must be the absolute path of a program"),
         ("SHELL=/bin/bash -e", "SHELL must be the absolute path of a program"),
         ("HOME=app", "HOME must be an absolute path"),
@@ -185,11 +197,14 @@ def test_what_cannot_keep_its_meaning_is_refused_with_line_and_reason(text, reas
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("6~15/2 * * * * a", "minute: '6~15/2' draws at random with a step"),
-        ("15~6 * * * * a", "minute: the range '15~6' falls"),
+        (
+            "6~15/2 * * * * a",
+            "minute: '6~15/2' combines a random range with a step, which is not supported",
+        ),
+        ("15~6 * * * * a", "minute: the range '15~6' is descending"),
         ("CRON_TZ=Berlin", "'Berlin' is not a known time zone; did you mean Europe/Berlin?"),
         ("RANDOM_DELAY=soon", "RANDOM_DELAY must be a number of minutes up to 1440"),
-        ("* * * * * -x a", "-x stands where the command begins; cronie has no such option"),
+        ("* * * * * -x a", "the command starts with -x, an option that cronie does not support"),
     ],
 )
 def test_what_only_cronie_knows_is_refused_when_it_cannot_keep_its_meaning(text, reason):
@@ -202,16 +217,16 @@ def test_what_only_cronie_knows_is_refused_when_it_cannot_keep_its_meaning(text,
         (
             "0 5 * * * /usr/bin/a -x",
             (
-                "'/usr/bin/a' stands where a system crontab has the user; a "
-                "user's own crontab has no such column"
+                "expected a username in the user column of a system crontab, found '/usr/bin/a'; "
+                "user crontabs do not have this column"
             ),
         ),
         ("0 5 * * * root", "there is no command after the user"),
         (
             "0 5 * * *",
             (
-                "'' stands where a system crontab has the user; a user's own crontab has "
-                "no such column"
+                "expected a username in the user column of a system crontab, found ''; "
+                "user crontabs do not have this column"
             ),
         ),
     ],
@@ -230,7 +245,9 @@ def test_lines_that_depend_on_a_refused_assignment_are_refused_too():
     before, lost, after = read_crontab("* * * * * a\nSHELL=fish\n* * * * * b\n", system=False)
     assert isinstance(before, Entry)
     assert isinstance(lost, Refusal)
-    assert after == Refusal(3, "* * * * * b", "line 2, which could not be imported, applies to it")
+    assert after == Refusal(
+        3, "* * * * * b", "it depends on the variable in line 2, which could not be imported"
+    )
 
 
 @given(st.text(max_size=200), st.booleans())

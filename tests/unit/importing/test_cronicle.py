@@ -65,7 +65,7 @@ OFF = {"id": "c1", "title": "Old", "enabled": 0}
 def test_what_is_switched_off_there_is_paused_here(data, paused):
     found = read(data)["e1"]
     assert found.fields["paused"] is paused
-    assert ("it is created paused" in remarks(found)) is paused
+    assert ("the job is created paused" in remarks(found)) is paused
 
 
 def test_a_disabled_event_runs_when_a_chain_starts_it():
@@ -92,7 +92,7 @@ def test_a_chain_that_leads_back_is_left_open():
         "a",
         "b",
     ]
-    assert "chain is not kept: a leads back to it" in remarks(found["c"])
+    assert "chain is dropped because chaining to a would create a cycle" in remarks(found["c"])
 
 
 def test_user_directory_and_variables_come_from_the_plugin():
@@ -123,7 +123,7 @@ def test_user_directory_and_variables_come_from_the_plugin():
         "BUCKET": "live-us",
         "KEY": "trusted",
     }
-    for said in ("group adm", "PATH is not kept", "here that is CRONCORD_RUN_ID", "reads JOB_LOG"):
+    for said in ("group adm", "PATH is not imported", "use CRONCORD_RUN_ID", "reads JOB_LOG"):
         assert said in remarks(found)
 
 
@@ -167,15 +167,17 @@ def test_characters_that_end_lines_elsewhere_lose_no_event(separator):
 
 def test_events_that_the_file_announces_and_does_not_have_are_told():
     answer = {"rows": [event()], "list": {"length": 51}}
-    assert "file has 1 of 51 events" in read(json.dumps(answer).encode())["50 more"].refusal
     assert (
-        "file has 2 of 3 events"
+        "file contains only 1 of 51 events" in read(json.dumps(answer).encode())["50 more"].refusal
+    )
+    assert (
+        "file contains only 2 of 3 events"
         in read(export(event("a"), event("b"), announced=3))["1 more"].refusal
     )
 
 
 def test_a_damaged_line_of_a_known_list_is_refused_by_its_number():
-    with pytest.raises(ConfigError, match="file is not JSON: line 12: Unterminated"):
+    with pytest.raises(ConfigError, match="file is not valid JSON: line 12: Unterminated"):
         read(export(event("a"), event("b"), event("c"), groups=[{"id": "g"}])[:-9])
 
 

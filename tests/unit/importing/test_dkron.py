@@ -45,7 +45,7 @@ def test_schedules_run_when_dkron_runs_them(schedule, zone, first):
 
 
 def test_a_descriptor_that_ignores_the_zone_of_its_job_is_told():
-    assert "whatever the job's timezone Asia/Tokyo says" in " ".join(
+    assert "ignores the job's time zone Asia/Tokyo" in " ".join(
         read(schedule="@daily", timezone="Asia/Tokyo").remarks
     )
     assert not read(schedule="@every 5m", timezone="UTC").remarks[1:]
@@ -68,7 +68,7 @@ def test_a_command_without_a_shell_ends_at_an_operator(command, words, operator)
     found = read(executor_config={"command": command, "shell": "false"})
     assert found.fields["script"] == f"#!/bin/sh\nexec {shlex.join(words)}\n"
     assert bool(found.remarks) is bool(operator)
-    assert all(f"what begins with `{operator}` never counted" in told for told in found.remarks)
+    assert all(f"ignored everything from `{operator}` onward" in told for told in found.remarks)
 
 
 @pytest.mark.parametrize("command", ["echo 'a", "echo (a)", 'echo "a', "> file", "a\\"])
@@ -111,7 +111,7 @@ def test_limits_user_and_directory_come_along(config, field, value):
 @pytest.mark.parametrize("field", ["executor_config", "tags", "processors"])
 @pytest.mark.parametrize("value", ["x", ["x"], 1])
 def test_a_field_of_another_kind_refuses_its_job_only(field, value):
-    assert f"its {field} is {value!r}, not an object" in read(**{field: value}).refusal
+    assert f"{field} must be an object, not {value!r}" in read(**{field: value}).refusal
 
 
 def test_what_is_disabled_is_paused():

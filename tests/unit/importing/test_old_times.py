@@ -94,13 +94,13 @@ def test_words_of_dkron_become_ours(schedule, expression):
 @pytest.mark.parametrize(
     ("schedule", "why"),
     [
-        ("@every 500ms", "only whole seconds"),
+        ("@every 500ms", "a whole number of seconds"),
         ("@every soon", "is not a duration"),
-        ("@reboot", "is not known"),
-        ("@at tomorrow", "is not a time with its zone"),
-        ("0 0 0 32 * *", "not within 1 to 31"),
-        ("0 0 0 * * 7", "not within 0 to 6"),
-        ("a b c d e f", "is no number"),
+        ("@reboot", "unknown schedule"),
+        ("@at tomorrow", "is not a timestamp with a UTC offset"),
+        ("0 0 0 32 * *", "outside the range 1 to 31"),
+        ("0 0 0 * * 7", "outside the range 0 to 6"),
+        ("a b c d e f", "is not a number"),
         ("* * *", "has 3 fields"),
     ],
 )

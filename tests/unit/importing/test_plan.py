@@ -77,5 +77,5 @@ def test_jobs_that_no_file_describes_are_deleted_only_when_asked():
 
 
 def test_a_job_described_twice_is_refused():
-    with pytest.raises(Invalid, match="backup is described twice"):
+    with pytest.raises(Invalid, match="backup is defined twice"):
         plan([wanted(), wanted()], {}, prune=False)
