@@ -179,8 +179,10 @@ def test_what_is_unusual_is_noted(text, notes):
         ("* * * * * a\x01b", "the line contains control characters"),
         (
             "* * * * * a\udce9b",
-            "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
-            "iconv -f windows-1252 -t utf-8 OLD > NEW",
+            (
+                "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
+                "iconv -f windows-1252 -t utf-8 OLD > NEW"
+            ),
         ),
         ("1A=b", "'1A' is not a valid environment variable name"),
         ("A='b", "the quote in the value is not closed"),
