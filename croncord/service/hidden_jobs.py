@@ -101,7 +101,7 @@ def refused_in_reach(
             raise
         found = (state.job_named(name) for name in circle(state, job_id, spec))
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
-        message = f"circular dependency: {' after '.join(names)}"
+        message = f"would create a dependency cycle: {' after '.join(names)}"
         raise Invalid([FieldError("after", message)]) from None
 
 

@@ -133,7 +133,8 @@ def require_definition(state: ClusterState, caller: Caller, spec: JobSpec, old: 
     for name in spec.secrets:
         secret = state.secrets.get(name)
         if name not in known and secret is not None and not may_use_secret(caller, secret):
-            raise Invalid([FieldError("secrets", f"secret {name!r} not found")])
+            # Same text as `wrong_secret`, so that it does not reveal that the secret exists.
+            raise Invalid([FieldError("secrets", f"no secret is named {name!r}")])
     if not caller.is_limited:
         return
     kept = {entry.job for entry in old.spec.after} if old is not None else set()

@@ -68,7 +68,7 @@ async def test_a_token_ends_when_it_was_said_to(timed):
     await timed.clock.advance(3600)
     with pytest.raises(Unauthenticated, match="expired"):
         await access.authenticate_token(made["token"], HERE)
-    with pytest.raises(Invalid, match="expires_at: lies in the past"):
+    with pytest.raises(Invalid, match="expires_at: must be in the future"):
         await people.create_token(ADMIN, {"name": "old", "expires_at": ends})
 
 
@@ -164,7 +164,7 @@ async def test_a_session_follows_its_user(office):
 async def test_wrong_names_and_wrong_passwords_are_told_alike(office):
     await office.add_user("eve")
     for name, password in (("eve", "wrong"), ("nobody", PASSWORD), ("", ""), ("\udcff", "\udcff")):
-        with pytest.raises(Unauthenticated, match="the name or the password is wrong"):
+        with pytest.raises(Unauthenticated, match="incorrect username or password"):
             await office.services.access.sign_in(name, password, f"the place of {name!r}")
 
 
@@ -212,7 +212,7 @@ async def test_a_setup_link_makes_one_admin_and_signs_in(office):
     caller, cookie = await access.set_up(secret, "ada", PASSWORD, HERE)
     assert (caller.name, caller.role) == ("user:ada", "admin")
     assert access.session(cookie, HERE) == caller
-    with pytest.raises(NotFound, match="used already"):
+    with pytest.raises(NotFound, match="already used"):
         await access.set_up(secret, "bob", PASSWORD, HERE)
     assert [user["name"] for user in (await people.users(ADMIN))["items"]] == ["ada"]
 
@@ -238,10 +238,10 @@ async def test_a_signin_link_opens_one_session(office):
 async def test_a_link_is_good_for_its_purpose_only(office):
     access = office.services.access
     setup = await access.make_link(None, "setup")
-    with pytest.raises(NotFound, match="something else"):
+    with pytest.raises(NotFound, match="a different purpose"):
         await access.use_link(setup, HERE)
     signin = await access.make_link(None, "signin")
-    with pytest.raises(NotFound, match="something else"):
+    with pytest.raises(NotFound, match="a different purpose"):
         await access.set_up(signin, "ada", PASSWORD, HERE)
 
 

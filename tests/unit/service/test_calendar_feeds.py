@@ -57,10 +57,10 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(office, serve
 @pytest.mark.parametrize(
     ("status", "body", "words"),
     [
-        (500, b"", "answered 500"),
-        (302, b"", "leads elsewhere (302)"),
-        (200, b"<html>", "line 1: a calendar begins with BEGIN:VCALENDAR"),
-        (200, FREEZE.encode()[:50], "the file is cut off"),
+        (500, b"", "responded with HTTP 500"),
+        (302, b"", "redirect (HTTP 302)"),
+        (200, b"<html>", "line 1: a calendar must begin with BEGIN:VCALENDAR"),
+        (200, FREEZE.encode()[:50], "the file is truncated"),
     ],
 )
 async def test_the_last_good_copy_counts_and_somebody_is_told(
@@ -82,13 +82,13 @@ async def test_the_last_good_copy_counts_and_somebody_is_told(
         await look_later(office, monkeypatch)
     assert words in held(office).source.error
     (notice,) = (delivery.notice for delivery in told.values())
-    assert headline(notice) == "the calendar freeze cannot be read from its address"
+    assert headline(notice) == "the calendar freeze cannot be fetched from its URL"
     assert words in notice.detail
     server.status, server.body = good
     await look_later(office, monkeypatch)
     assert held(office).source.error == ""
     assert [headline(it.notice) for it in told.values()][1:] == [
-        "the calendar freeze is read from its address again"
+        "the calendar freeze can be fetched from its URL again"
     ]
 
 
@@ -104,9 +104,9 @@ async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(off
 @pytest.mark.parametrize(
     ("url", "words"),
     [
-        ("holidays.ics", "must be a web address"),
-        ("http://calendar.example.com/a.ics", "must begin with https://"),
-        ("ftp://127.0.0.1/a.ics", "must be a web address"),
+        ("holidays.ics", "must be an HTTP or HTTPS URL"),
+        ("http://calendar.example.com/a.ics", "must start with https://"),
+        ("ftp://127.0.0.1/a.ics", "must be an HTTP or HTTPS URL"),
     ],
 )
 async def test_an_address_must_be_one_that_nobody_listens_to(office, monkeypatch, url, words):
@@ -132,4 +132,4 @@ async def test_a_lost_secret_is_told(office, server, monkeypatch):
     feeds = office.services.calendar_feeds
     monkeypatch.setattr(feeds, "_vault", SecretVault(b"another secret of the cluster"))
     await look_later(office, monkeypatch)
-    assert "the cluster secret was changed" in held(office).source.error
+    assert "the cluster secret has changed" in held(office).source.error

@@ -49,9 +49,11 @@ async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
     assert (entry["subject"], entry["by"], entry["detail"]) == ("node:n3", "user:ada", "7 s")
     at, term = office.clock.now(), office.replica.state.term
     await office.do(MarkNodes(at=at, term=term, down=("n2",)))
-    with pytest.raises(Conflict, match="without n3, 1 of 3 voters answer and a majority is 2"):
+    with pytest.raises(
+        Conflict, match="n3 would lose quorum: 1 of 3 voters would be reachable, and 2 are required"
+    ):
         await drills.freeze(ADMIN, "n3", {})
-    with pytest.raises(Conflict, match="n2 is down already"):
+    with pytest.raises(Conflict, match="n2 is already down"):
         await drills.freeze(ADMIN, "n2", {})
     assert len(office.frozen) == 1
 

@@ -44,10 +44,10 @@ async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
         "pending",
         "pending",
     ]
-    assert told["join"] == ("waiting", "waits for left, right")
-    assert told["alarm"] == ("waiting", "waits for left")
+    assert told["join"] == ("waiting", "waiting for left, right")
+    assert told["alarm"] == ("waiting", "waiting for left")
     right = await end(office, "right", messages=Messages(outputs={"rows": "12"}))
-    assert (await parts(office, right))[1]["join"] == ("waiting", "waits for left")
+    assert (await parts(office, right))[1]["join"] == ("waiting", "waiting for left")
     left = await end(office, "left", "failed")
     await end(office, "alarm")
     state, told = await parts(office, left)
@@ -72,8 +72,8 @@ async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(o
     again = await office.services.flows.go_on(OPERATOR, failed)
     assert again["flow"] == flow
     assert (await office.services.flows.go_on(OPERATOR, failed))["id"] == again["id"]
-    assert (await parts(office, flow))[1]["join"] == ("waiting", "waits for left")
-    with pytest.raises(Conflict, match="the run is pending"):
+    assert (await parts(office, flow))[1]["join"] == ("waiting", "waiting for left")
+    with pytest.raises(Conflict, match="its state is pending"):
         await office.services.flows.go_on(OPERATOR, again["id"])
     await end(office, "left")
     await end(office, "join")
@@ -126,7 +126,7 @@ async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(offic
         return (await office.services.jobs.validate(ADMIN, fields))["warnings"]
 
     (told,) = await warnings("all", "left", "elsewhere")
-    assert told.startswith("No job starts all of left, elsewhere")
+    assert told.startswith("This job would never start: it waits for all of left, elsewhere")
     assert await warnings("any", "left", "elsewhere") == []
     assert await warnings("all", "left", "right") == []
     assert await warnings("all", "load", "join") == []

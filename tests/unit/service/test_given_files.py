@@ -47,16 +47,16 @@ async def test_a_run_and_its_repetitions_have_files_of_their_own(office, data):
     await office.logs.delete([LogKey(run["id"], 0).files])
     assert await contents(office, again["id"]) == await contents(office, on["id"]) == wanted
     assert await contents(office, other["id"]) == {"REPORT/b": b"new"}
-    with pytest.raises(Conflict, match="are not to be had"):
+    with pytest.raises(Conflict, match="are not available"):
         await office.services.runs.rerun(OPERATOR, run["id"])
 
 
 @pytest.mark.parametrize(
     ("parameters", "files", "message"),
     [
-        ({"REPORT": "/etc/passwd"}, {}, "is a file: send one"),
-        ({}, {"NOTE": b"1"}, "takes no file"),
-        ({}, {"OTHER": b"1"}, "the job asks for REPORT, NOTE, not for this"),
+        ({"REPORT": "/etc/passwd"}, {}, "must be an uploaded file"),
+        ({}, {"NOTE": b"1"}, "does not accept a file"),
+        ({}, {"OTHER": b"1"}, "unknown parameter; the job accepts REPORT, NOTE"),
     ],
 )
 async def test_text_is_no_file_and_a_file_no_text(office, parameters, files, message):
@@ -98,7 +98,7 @@ async def test_nothing_stays_of_files_with_which_nothing_was_started(office, mon
 async def test_a_run_without_files_has_none(office):
     await office.job("load", parameters=ASKED)
     run = await office.services.jobs.run(ADMIN, "load")
-    with pytest.raises(NotFound, match="without files"):
+    with pytest.raises(NotFound, match="has no input files"):
         await contents(office, run["id"])
 
 

@@ -99,10 +99,8 @@ async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(off
         "n3": PeerAnswer(PeerStatus(name="n3", leader="n2", has_leader=True)),
     }
     health = (await office.services.cluster.show(ADMIN, stale=True))["health"]
-    assert health["title"] == "Only n1 is cut off"
-    assert health["detail"].startswith(
-        "n3 answers and says that n2 leads, but n2 (n2.example:8471)"
-    )
+    assert health["title"] == "n1 is cut off from the cluster"
+    assert health["detail"].startswith("n3 reports that n2 is the leader, but n2 (n2.example:8471)")
 
 
 async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_help(office):
@@ -113,5 +111,5 @@ async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_
     }
     assert (await states(office))["n2"] == ("up", refusal)
     health = office.services.cluster.health()
-    assert health.title == "Only n1 is cut off"
+    assert health.title == "n1 is cut off from the cluster"
     assert "n2 (n2.example:8471) refuses this node" in health.detail

@@ -85,7 +85,7 @@ async def test_daemon_compiles_no_pattern_of_a_user(office, compiled):
 @pytest.mark.parametrize("pattern", ["(", "a{2,1}", "a{99999999999}", "(?a)(?u)a"])
 async def test_node_reports_the_same_errors_as_the_command_line(office, pattern):
     fields = job_with("fine", pattern, locks=["db", "db"])
-    with pytest.raises(Invalid, match=r"P1\.pattern: is no regular expression") as local:
+    with pytest.raises(Invalid, match=r"P1\.pattern: is not a valid regular expression") as local:
         read_job(fields)
     with pytest.raises(Invalid) as saved:
         await office.services.jobs.create(ADMIN, fields)
@@ -101,7 +101,7 @@ async def test_node_reports_the_same_errors_as_the_command_line(office, pattern)
 async def test_patterns_that_compile_slowly_are_rejected(office):
     (error,) = (await office.services.jobs.validate(VIEWER, slow_job()))["errors"]
     assert re.fullmatch(r"parameters\.P\d+\.pattern", error["field"])
-    assert error["message"] == "takes too long to compile; write a simpler pattern"
+    assert error["message"] == "takes too long to compile; use a simpler pattern"
 
 
 async def test_only_patterns_of_a_fully_valid_check_are_remembered(office, processes):
@@ -155,7 +155,7 @@ async def test_slow_patterns_of_one_user_do_not_block_other_users(office, proces
 
 async def test_match_that_needs_too_much_memory_is_rejected(office):
     await office.services.jobs.create(ADMIN, job_with("(?:" + "()" * 200 + "a|b)*"))
-    with pytest.raises(Invalid, match="takes too long with this value of P0"):
+    with pytest.raises(Invalid, match="the value of P0 against its pattern takes too long"):
         await office.services.jobs.run(ADMIN, "job", parameters={"P0": "a" * 120_000})
 
 
@@ -164,7 +164,7 @@ async def test_huge_list_is_rejected_by_its_length(office):
     (error,) = (await office.services.jobs.validate(VIEWER, fields))["errors"]
     assert error == {
         "field": "target",
-        "message": "is too large: a job may have at most 10000 entries in all",
+        "message": "is too large: a job may have at most 10000 entries in total",
     }
 
 

@@ -31,9 +31,9 @@ async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(office):
     setup = await access.make_link(ada, "setup")
     await people.remove_user(ADMIN, "ada")
     assert access.session(cookie, HERE) is None
-    with pytest.raises(NotFound, match="no admin any more"):
+    with pytest.raises(NotFound, match="no longer has admin access"):
         await access.use_link(unused, HERE)
-    with pytest.raises(NotFound, match="no admin any more"):
+    with pytest.raises(NotFound, match="no longer has admin access"):
         await access.set_up(setup, "eve", PASSWORD, HERE)
     assert not office.replica.state.users
 
@@ -48,7 +48,7 @@ async def test_an_admin_ends_all_sessions_and_links_at_once(office):
         await people.end_all_sessions(eve)
     await people.end_all_sessions(admin)
     assert [access.session(cookie, HERE) for cookie in (of_file, of_eve)] == [None, None]
-    with pytest.raises(Unauthenticated, match="meanwhile"):
+    with pytest.raises(Unauthenticated, match="no longer valid"):
         access.confirm(eve)
     for link in links:
         with pytest.raises(NotFound):
@@ -98,10 +98,11 @@ async def test_a_request_under_way_is_refused_once_its_reason_has_ended(office, 
     job = {"name": "late", "script": "true\n"}
     await ends(office, token)
     before = office.replica.state.digest()
+    message = "permissions changed" if error is Conflict else "no longer valid"
     set_back = caller_check.set(lambda: access.confirm(caller))
     try:
         for ask in (office.services.jobs.create(caller, job), office.services.jobs.list(caller)):
-            with pytest.raises(error, match="meanwhile"):
+            with pytest.raises(error, match=message):
                 await ask
     finally:
         caller_check.reset(set_back)

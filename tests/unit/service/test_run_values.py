@@ -69,11 +69,11 @@ async def test_what_is_not_given_has_its_default_also_on_a_schedule(office):
         ({}, {"CUSTOMER": "is required"}),
         ({"CUSTOMER": ""}, {"CUSTOMER": "is required"}),
         ({"CUSTOMER": "ACME"}, {"CUSTOMER": "does not match the pattern [a-z]{1,8}-[0-9]+"}),
-        ({"CUSTOMER": ["a"]}, {"CUSTOMER": "must be text, a number, true or false"}),
+        ({"CUSTOMER": ["a"]}, {"CUSTOMER": "must be a string, a number, true or false"}),
         (
             {"CUSTOMER": "a-1", "REGION": "asia", "DAYS": "x", "LD_PRELOAD": "y"},
             {
-                "LD_PRELOAD": "the job asks for CUSTOMER, REGION, DRY, DAYS, PASSWORD, not for this",
+                "LD_PRELOAD": "unknown parameter; the job accepts CUSTOMER, REGION, DRY, DAYS, PASSWORD",
                 "REGION": "'asia' is not one of eu, us",
                 "DAYS": "'x' is not a number such as 12 or 0.5",
             },
@@ -93,7 +93,7 @@ async def test_each_wrong_value_is_told(office, values, errors):
 async def test_a_pattern_that_takes_for_ever_is_told_within_seconds(office):
     slow = {"name": "A", "pattern": "(a|a)*b"}
     await office.job("slow", parameters=[slow])
-    with pytest.raises(Invalid, match="the pattern takes too long with this value of A"):
+    with pytest.raises(Invalid, match="the value of A against its pattern takes too long"):
         await office.services.jobs.run(OPERATOR, "slow", parameters={"A": "a" * 60})
 
 

@@ -30,13 +30,13 @@ def test_the_interpreter_is_found(text, interpreter, language):
     ("text", "line", "words"),
     [
         ("\ufeffecho\n", 1, "byte order mark"),
-        ("a\r\nb\r\n", 1, "turned into LF"),
-        ("a\nb\r\nc\n", 2, "some lines end in CR LF"),
-        ("#!/bin/sh\r\na\n", 1, "`#!` line ends in CR LF"),
-        ("#!\n", 1, "names no interpreter"),
+        ("a\r\nb\r\n", 1, "will be converted to LF"),
+        ("a\nb\r\nc\n", 2, "mixes CRLF and LF"),
+        ("#!/bin/sh\r\na\n", 1, "(`#!`) line ends with CRLF"),
+        ("#!\n", 1, "does not specify an interpreter"),
         ("#!bash\n", 1, "absolute path"),
         ("#!/usr/bin/env python3 -u\n", 1, "env -S"),
-        ("\n\n#!/bin/sh\n", 3, "only at the very beginning"),
+        ("\n\n#!/bin/sh\n", 3, "not at the very start"),
     ],
 )
 def test_likely_mistakes_are_told_with_their_line(text, line, words):

@@ -45,7 +45,7 @@ async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(offic
     await office.job(approver="admin")
     run = await office.services.jobs.run(OPERATOR, "backup")
     told = await office.services.runs.get(OPERATOR, run["id"])
-    assert "waits for an admin of the job other than user:bob, until" in told["waits_for"]
+    assert "is waiting for an admin of the job other than user:bob, until" in told["waits_for"]
     refused = await office.services.approvals.refuse(ADMIN, run["id"], "not today")
     assert (refused["state"], refused["reason"], refused["detail"]) == (
         "skipped",

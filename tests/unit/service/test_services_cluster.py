@@ -69,7 +69,7 @@ async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(office)
             office.services.cluster.resume(caller),
             office.services.cluster.transfer_leader(caller),
         ):
-            with pytest.raises(Forbidden, match="needs the role admin"):
+            with pytest.raises(Forbidden, match="requires the admin role"):
                 await change
     assert (await office.services.cluster.drain(ADMIN, "n2"))["state"] == "draining"
     assert (await office.services.cluster.undrain(ADMIN, "n2"))["state"] == "up"
@@ -100,7 +100,7 @@ async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(of
 async def test_a_busy_machine_is_not_removed(office):
     await office.job()
     await office.launch((await office.run())["id"], node="n2")
-    with pytest.raises(Conflict, match="has runs in hand"):
+    with pytest.raises(Conflict, match="has active runs"):
         await office.services.membership.remove(ADMIN, "n2")
 
 
@@ -111,7 +111,7 @@ async def test_pausing_the_cluster_shows(office):
 
 
 async def test_a_cluster_of_one_has_nobody_to_hand_leadership_to(office):
-    with pytest.raises(Conflict, match="no other node"):
+    with pytest.raises(Conflict, match="no other voter"):
         await office.services.cluster.transfer_leader(ADMIN)
 
 
@@ -184,7 +184,7 @@ async def test_a_refusal_for_want_of_a_term_is_told_as_try_again(cut_office):
 
 async def test_without_a_leader_nobody_can_hand_leadership_over(cut_office):
     cut_office.replica.cut = True
-    with pytest.raises(NoLeader, match="nobody leads"):
+    with pytest.raises(NoLeader, match="the cluster has no leader"):
         await cut_office.services.cluster.transfer_leader(ADMIN)
 
 

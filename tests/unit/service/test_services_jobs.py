@@ -41,23 +41,23 @@ async def test_a_viewer_changes_nothing(office):
         jobs.resume(VIEWER, "backup"),
         jobs.run(VIEWER, "backup"),
     ):
-        with pytest.raises(Forbidden, match="needs the role operator"):
+        with pytest.raises(Forbidden, match="requires the operator role"):
             await change
 
 
 async def test_a_taken_name_is_a_conflict_for_create_and_rename(office):
     await office.job("a")
     await office.job("b")
-    with pytest.raises(Conflict, match="'a' exists already"):
+    with pytest.raises(Conflict, match="'a' already exists"):
         await office.job("a")
-    with pytest.raises(Conflict, match="'a' exists already"):
+    with pytest.raises(Conflict, match="'a' already exists"):
         await office.services.jobs.patch(ADMIN, "b", {"name": "a"})
 
 
 async def test_a_name_is_the_same_with_its_accents_apart(office):
     apart, together = "Ko\u0308ln", "K\u00f6ln"
     assert (await office.job(apart))["name"] == together
-    with pytest.raises(Conflict, match="exists already"):
+    with pytest.raises(Conflict, match="already exists"):
         await office.job(together)
     assert (await office.services.jobs.get(ADMIN, apart))["name"] == together
 
@@ -72,7 +72,7 @@ async def test_an_unknown_job_is_not_found_and_a_near_name_is_suggested(office):
 async def test_replacing_creates_what_is_missing_under_the_name_in_the_address(office):
     made = await office.services.jobs.replace(ADMIN, "new", {"script": "true"})
     assert (made["name"], made["version"]) == ("new", 1)
-    with pytest.raises(Invalid, match="the address says 'other'"):
+    with pytest.raises(Invalid, match="'other' in the URL"):
         await office.services.jobs.replace(ADMIN, "other", GOOD)
     with pytest.raises(VersionChanged):
         await office.services.jobs.replace(ADMIN, "other", {"script": "true"}, if_match=1)
@@ -141,7 +141,7 @@ async def test_the_script_may_be_sent_as_a_file(office):
         ADMIN, "backup", b"#!/bin/sh\r\necho \xc3\xa9\r\n"
     )
     assert changed["script"] == "#!/bin/sh\necho é\n"
-    with pytest.raises(Invalid, match="not UTF-8"):
+    with pytest.raises(Invalid, match="not valid UTF-8"):
         await office.services.jobs.set_script(ADMIN, "backup", b"\xff")
 
 
@@ -449,22 +449,26 @@ async def test_validation_warns_of_runs_that_take_longer_than_there_is_between_t
     await office.finish(run["id"], took=timedelta(minutes=7))
     for schedule, warned in (("*/5 * * * *", True), ("*/10 * * * *", False)):
         verdict = await office.services.jobs.validate(ADMIN, {**job, "schedule": schedule})
-        said = "Its last runs took 7 min, longer than the 5 min between two ticks."
+        said = (
+            "Recent runs took about 7 min, which is longer than the 5 min between scheduled runs."
+        )
         assert (said in verdict["warnings"]) is warned
 
 
 async def test_validation_warns_of_what_will_never_run(office):
     nowhere = await office.services.jobs.validate(VIEWER, {**GOOD, "target": {"nodes": ["n9"]}})
     assert nowhere["valid"]
-    assert nowhere["warnings"] == ["No node matches the target now; its runs would be missed."]
+    assert nowhere["warnings"] == [
+        "No node currently matches the job's target, so its runs would be missed."
+    ]
     past = await office.services.jobs.validate(
         VIEWER, {**GOOD, "schedule": "@at 2001-01-01T00:00:00Z"}
     )
-    assert past["warnings"] == ["Nothing is due any more: the schedule lies in the past."]
+    assert past["warnings"] == ["The schedule has no future run times."]
 
 
 def test_a_preview_needs_no_node(office):
     told = office.services.jobs.preview("0 3 * * *", "Europe/Berlin", n=3)
     assert len(told["times"]) == 3
-    with pytest.raises(Invalid, match="n: must be a whole number from 1 to 100"):
+    with pytest.raises(Invalid, match="n: must be an integer from 1 to 100"):
         office.services.jobs.preview("0 3 * * *", "UTC", n=101)

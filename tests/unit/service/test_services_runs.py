@@ -118,7 +118,7 @@ async def test_a_running_run_tells_how_much_it_has_written_so_far(office):
 
 async def test_an_unknown_run_is_not_found(office):
     for ask in (office.services.runs.get, office.services.runs.log):
-        with pytest.raises(NotFound, match="no run has the id"):
+        with pytest.raises(NotFound, match="run '.*' not found"):
             await ask(VIEWER, "0" * 24)
 
 
@@ -137,7 +137,7 @@ async def test_killing_what_waits_ends_it_and_what_runs_is_asked_to_end(office):
     await office.finish(going, "killed")
     done = await office.services.runs.get(VIEWER, going)
     assert done["kill"]["confirmed_at"] is not None
-    with pytest.raises(Conflict, match="ended already"):
+    with pytest.raises(Conflict, match="already finished"):
         await office.services.runs.kill(OPERATOR, going)
 
 
@@ -156,7 +156,7 @@ async def test_a_viewer_ends_and_starts_nothing(office):
 async def test_an_impossible_grace_is_refused(office):
     await office.job()
     run_id = (await office.run())["id"]
-    with pytest.raises(Invalid, match="grace_seconds: must be a whole number from 0 to 3600"):
+    with pytest.raises(Invalid, match="grace_seconds: must be an integer from 0 to 3600"):
         await office.services.runs.kill(ADMIN, run_id, grace_seconds=3601)
 
 
@@ -322,6 +322,6 @@ async def test_a_living_job_hides_the_runs_of_a_deleted_one_of_its_name(office):
 async def test_a_pending_run_says_what_it_waits_for(office):
     await office.job()
     run = await office.services.runs.get(VIEWER, (await office.run())["id"])
-    assert "asked for by hand, waits" in run["waits_for"]
+    assert "(started manually) is waiting" in run["waits_for"]
     done = await office.services.runs.get(VIEWER, await office.ran())
     assert done["waits_for"] == ""

@@ -23,4 +23,4 @@ def test_a_run_that_its_node_does_not_start_is_overdue_and_one_queued_behind_it_
     cluster.decide()
     assert overdue(cluster) == {}, "it has only just been assigned"
     cluster.now += AFTER + timedelta(seconds=1)
-    assert overdue(cluster) == {"first": "n1 has not started it"}
+    assert overdue(cluster) == {"first": "node n1 has not started the run"}

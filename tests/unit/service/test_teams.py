@@ -39,12 +39,16 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     jobs = shared.services.jobs
     circle = {"after": [{"job": "report"}]}
     for change, kind, told in (
-        (jobs.delete(TEAM_A, "grab"), Conflict, "a job that you may not see runs after 'grab'"),
-        (jobs.patch(TEAM_A, "grab", {"name": "b"}), Conflict, "a job that you may not see runs"),
+        (jobs.delete(TEAM_A, "grab"), Conflict, "a job that you cannot access depends on 'grab'"),
+        (
+            jobs.patch(TEAM_A, "grab", {"name": "b"}),
+            Conflict,
+            "a job that you cannot access depends on",
+        ),
         (
             jobs.patch(TEAM_A, "grab", circle),
             Invalid,
-            "after a job that you may not see after grab",
+            "after a job that you cannot access after grab",
         ),
     ):
         with pytest.raises(kind, match=told) as refused:
@@ -54,16 +58,16 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
         await jobs.delete(ADMIN, "grab")
     seen = await shared.services.audit.page(TEAM_A, AuditFilter())
     outcomes = [entry["outcome"] for entry in seen["items"]]
-    assert outcomes[:4] == ["for a reason that may name other jobs"] * 4
+    assert outcomes[:4] == ["reason hidden because it may name jobs that you cannot access"] * 4
     assert HIDDEN not in str(seen)
     await shared.job("follower", tags=["team-a"], after=[{"job": "grab"}])
-    with pytest.raises(Conflict, match=r"^follower runs after 'grab'$"):
+    with pytest.raises(Conflict, match=r"^follower depends on 'grab'$"):
         await jobs.delete(TEAM_A, "grab")
 
 
 async def test_a_name_that_is_taken_and_a_version_that_changed_are_told_as_ever(shared):
     jobs = shared.services.jobs
-    with pytest.raises(Conflict, match="'payroll' exists already"):
+    with pytest.raises(Conflict, match="'payroll' already exists"):
         await jobs.patch(TEAM_A, "grab", {"name": HIDDEN})
     with pytest.raises(Conflict, match="version"):
         await jobs.delete(TEAM_A, "grab", if_match=7)
@@ -125,7 +129,7 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
 
     assert all(f"the lock db is held by run {holder}" in text for text in await told(ADMIN))
     for text in await told(TEAM_A):
-        assert "the lock db is held by a run of a job that you may not see" in text
+        assert "the lock db is held by a run of a job that you cannot access" in text
     assert waits in (await told(TEAM_A))[1]
 
 
@@ -186,10 +190,10 @@ async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(office, caller, 
         await jobs.create(caller, job)
         await jobs.run(caller, "x", environment={"BASH_ENV": "y"})
         return
-    with pytest.raises(Forbidden, match="the job would run as"):
+    with pytest.raises(Forbidden, match="is not allowed to run a job as"):
         await jobs.create(caller, job)
     await jobs.create(ADMIN, job)
-    with pytest.raises(Forbidden, match="the job would run as"):
+    with pytest.raises(Forbidden, match="is not allowed to run a job as"):
         await jobs.patch(caller, "x", {"script": "id\n"})
     with pytest.raises(Forbidden, match="BASH_ENV"):
         await jobs.run(caller, "x", environment={"BASH_ENV": "y"})
@@ -198,7 +202,7 @@ async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(office, caller, 
 
 async def test_a_viewer_has_no_jobs_to_limit(office):
     grants = [{"role": "viewer", "tags": ["team-a"], "run_as": ["deploy"]}]
-    with pytest.raises(Invalid, match="for operators"):
+    with pytest.raises(Invalid, match="only to operator grants"):
         await office.services.people.create_user(
             ADMIN, {"name": "zoe", "password": PASSWORD, "grants": grants}
         )

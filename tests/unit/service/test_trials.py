@@ -70,9 +70,9 @@ async def test_a_job_with_values_by_schedule_is_tried_with_the_usual_ones(office
 @pytest.mark.parametrize(
     ("caller", "fields", "error", "said"),
     [
-        (VIEWER, {}, Forbidden, "role operator"),
-        (Caller("token:ci", "operator", "", scopes=("edit",)), {}, Forbidden, "scope run"),
-        (Caller("token:ci", "operator", "", scopes=("run",)), {}, Forbidden, "scope edit"),
+        (VIEWER, {}, Forbidden, "the operator role"),
+        (Caller("token:ci", "operator", "", scopes=("edit",)), {}, Forbidden, "the run scope"),
+        (Caller("token:ci", "operator", "", scopes=("run",)), {}, Forbidden, "the edit scope"),
         (TEAM, {}, Forbidden, "web"),
         (TEAM, {"tags": ["db"]}, Forbidden, "web"),
         (OPERATOR, {"script": ""}, Invalid, "script"),
@@ -106,7 +106,7 @@ async def test_only_so_many_are_tried_at_once(office, monkeypatch):
     monkeypatch.setattr(trials, "TRIALS_AT_ONCE", 2)
     first = await start(office)
     await start(office)
-    with pytest.raises(Conflict, match="2 trials run already"):
+    with pytest.raises(Conflict, match="too many test runs: 2 are already active"):
         await start(office)
     await office.services.runs.kill(OPERATOR, first)
     await start(office)

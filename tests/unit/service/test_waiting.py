@@ -25,9 +25,7 @@ from croncord.vitals import NodeReport
 def told(cluster, run):
     """Return what the run waits for, by text and rule."""
     answer = waits_for(cluster.state, cluster.state.open_runs[run.id], cluster.now, "n1")
-    return answer.text.partition(f"{run.id}, ")[2] or answer.text.partition(f"{run.id} ")[2], (
-        answer.rule
-    )
+    return answer.text.partition(f"{run.id} ")[2], answer.rule
 
 
 def report(name, **said):
@@ -44,8 +42,8 @@ def test_a_run_asked_for_by_hand_waits_for_its_turn():
     second = cluster.trigger(job, key="b")
     cluster.decide()
     node_name = cluster.state.open_runs[first.id].node
-    text = f"waits for its turn: run {first.id} is about to start on {node_name}."
-    assert told(cluster, second) == (f"asked for by hand, {text}", "overlap queue_all")
+    text = f"is waiting for another run of the job to finish: run {first.id} is about to start on {node_name}."
+    assert told(cluster, second) == (f"(started manually) {text}", "overlap queue_all")
     cluster.claim_all()
     assert "is running on" in told(cluster, second)[0]
 
@@ -58,7 +56,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
     job = cluster.add_job(schedule="@manual", locks=("db",), overlap="queue_all")
     run = cluster.trigger(job)
     cluster.decide()
-    text = f"asked for by hand, waits: the lock db is held by run {held.id}."
+    text = f"(started manually) is waiting: the lock db is held by run {held.id}."
     assert told(cluster, run) == (text, "locks")
 
 
@@ -66,8 +64,8 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
     ("nodes", "text", "rule"),
     [
         ("none match", "no node of the cluster matches the job's target", "target"),
-        ("all drain", "no matching node answered, or the node that had it", "node silence"),
-        ("all full", "every matching node was full", "max_runs of the nodes"),
+        ("all drain", "no matching node was reachable, or the assigned node", "node silence"),
+        ("all full", "every matching node was at its run limit", "max_runs of the nodes"),
     ],
 )
 def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
@@ -87,7 +85,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
     run = cluster.trigger(job)
     cluster.decide()
     said, by = told(cluster, run)
-    assert said.startswith(f"asked for by hand, waits: {text}")
+    assert said.startswith(f"(started manually) is waiting: {text}")
     assert by == rule
 
 
@@ -98,9 +96,9 @@ def test_a_run_with_limited_cpu_waits_for_a_node_that_can_hold_it():
     cluster.decide()
     waits = partial(waits_for, cluster.state, cluster.state.open_runs[run.id], cluster.now, "n1")
     answer = waits([report("n1"), report("n2")])
-    assert "no matching node may use control groups" in answer.text
+    assert "no matching node can use cgroups" in answer.text
     assert answer.rule == "limits.cpu_percent"
-    assert "control groups" not in waits([report("n1"), report("n2", holds_cpu=True)]).text
+    assert "cgroups" not in waits([report("n1"), report("n2", holds_cpu=True)]).text
 
 
 def test_a_run_whose_nodes_are_short_of_something_says_of_what():
@@ -112,7 +110,7 @@ def test_a_run_whose_nodes_are_short_of_something_says_of_what():
         report("n2", pressure=short),
     ]
     answer = waits_for(cluster.state, run, cluster.now, "n1", reports)
-    assert answer.text.endswith(f"waits for room: n2 is {short}.")
+    assert answer.text.endswith(f"is waiting for a node with free resources: n2 is {short}.")
 
 
 def test_a_backfill_waits_for_its_own_runs():
@@ -122,7 +120,9 @@ def test_a_backfill_waits_for_its_own_runs():
     cluster.do(Backfill(at=NOON, job_id=job.id, backfill_id="b", ticks=ticks, max_parallel=2))
     cluster.decide()
     (last,) = [run for run in cluster.open_runs() if run.node is None]
-    text = "of a backfill, waits: backfill b has 2 of 2 runs in hand."
+    text = (
+        "(part of a backfill) is waiting: backfill b already has 2 of 2 allowed runs in progress."
+    )
     assert told(cluster, last) == (text, "max_parallel")
 
 
@@ -135,7 +135,7 @@ def test_a_run_after_another_says_after_which_it_waits():
     first = next(run for run in cluster.claim_all() if run.job == "first")
     cluster.finish(first)
     (run,) = [run for run in cluster.open_runs() if run.upstream]
-    text = f"after run {first.id}, waits: the lock db is held by run {held.id}."
+    text = f"(triggered by run {first.id}) is waiting: the lock db is held by run {held.id}."
     assert told(cluster, run) == (text, "locks")
 
 
@@ -146,17 +146,17 @@ def test_a_retry_waits_for_its_delay():
     cluster.decide()
     (run,) = cluster.claim_all()
     cluster.finish(run, RunState.FAILED)
-    text = "asked for by hand, waits until 2026-11-24 12:00:50 UTC."
+    text = "(started manually) is queued until 2026-11-24 12:00:50 UTC."
     assert told(cluster, run) == (text, "retries")
 
 
 def test_what_has_a_node_waits_for_that_node():
     cluster = Inquiry()
     run = cluster.trigger(cluster.add_job(schedule="@manual"))
-    assert told(cluster, run)[0].endswith("waits for the leader to give it to a node.")
+    assert told(cluster, run)[0].endswith("is waiting for the leader to assign it to a node.")
     cluster.decide()
     named = cluster.state.open_runs[run.id].node
-    assert f"waits for {named} to start it at" in told(cluster, run)[0]
+    assert f"is waiting for {named} to start it at" in told(cluster, run)[0]
 
 
 def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
@@ -173,7 +173,7 @@ def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
     cluster.decide()
     claims = (Claim(run_id=lost.id, attempt=1),)
     cluster.do(ReconnectRuns(at=cluster.now, node=lost.node, claims=claims))
-    assert f"waits: the lock db is held by run {lost.id}." in told(cluster, run)[0]
+    assert f"is waiting: the lock db is held by run {lost.id}." in told(cluster, run)[0]
 
 
 async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
@@ -193,4 +193,7 @@ async def test_why_tells_it_too():
     cluster.trigger(job, key="b")
     cluster.decide()
     now = (await cluster.why())["now"]
-    assert any(f"waits for its turn: run {first.id}" in sentence["text"] for sentence in now)
+    assert any(
+        f"is waiting for another run of the job to finish: run {first.id}" in sentence["text"]
+        for sentence in now
+    )

@@ -35,15 +35,15 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
         "2026-11-24T12:01:00.000Z",
         None,
     )
-    assert told["summary"] == "It succeeded, with exit status 0."
+    assert told["summary"] == "The run succeeded with exit status 0."
     texts = [sentence["text"] for sentence in told["sentences"]]
     assert texts == [
-        "The schedule made it due, at 2026-11-24 12:01:00 UTC.",
-        "The leader n1 decided to launch it.",
-        f"The leader n1 gave it to {run.node}.",
-        f"{run.node} took it, and the cluster agreed.",
+        "The run was scheduled at 2026-11-24 12:01:00 UTC.",
+        "The leader n1 decided to start the run.",
+        f"The leader n1 assigned the run to {run.node}.",
+        f"{run.node} accepted the run, and the cluster committed that.",
         f"The script started on {run.node}.",
-        "It succeeded, with exit status 0.",
+        "The run succeeded with exit status 0.",
     ]
     decided = told["sentences"][1]
     assert (decided["node"], decided["term"]) == ("n1", 1)
@@ -54,13 +54,13 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
 async def test_a_tick_that_failed_tells_the_exit_status():
     cluster, run = launched()
     cluster.finish(run, RunState.FAILED)
-    assert (await cluster.why(at(60)))["summary"] == "It failed with exit status 1."
+    assert (await cluster.why(at(60)))["summary"] == "The run failed with exit status 1."
 
 
 async def test_a_tick_that_is_running_names_the_node():
     cluster, run = launched()
     told = await cluster.why(at(60))
-    assert told["summary"] == f"It is running on {run.node} now."
+    assert told["summary"] == f"The run is in progress on {run.node}."
     assert f"Run {run.id} is running on {run.node}" in told["now"][0]["text"]
 
 
@@ -71,7 +71,7 @@ async def test_a_pending_tick_says_what_it_waits_for():
     told = await cluster.why(at(60))
     assert told["runs"][0]["state"] == "pending"
     assert told["reason"] == "no_target"
-    assert told["summary"] == "It waits: no node of the cluster matches the job's target."
+    assert told["summary"] == "The run is queued: no node of the cluster matches the job's target."
 
 
 async def test_an_assigned_tick_waits_for_its_node():
@@ -81,7 +81,7 @@ async def test_an_assigned_tick_waits_for_its_node():
     told = await cluster.why(at(60))
     run = told["runs"][0]
     assert told["summary"] == (
-        f"It waits for {run['node']} to take it, not before 2026-11-24 12:01:00 UTC."
+        f"The run is waiting for {run['node']} to accept it, and starts no earlier than 2026-11-24 12:01:00 UTC."
     )
 
 
@@ -92,9 +92,9 @@ async def test_every_attempt_of_a_retried_tick_is_told():
     (again,) = cluster.claim_all()
     cluster.finish(again)
     told = await cluster.why(at(60))
-    assert f"Attempt 1 on {run.node} failed with exit status 1. A further" in text_of(told)
+    assert f"Attempt 1 on {run.node} failed with exit status 1. Another attempt" in text_of(told)
     assert "retries" in rules_of(told)
-    assert told["summary"] == "It succeeded, with exit status 0."
+    assert told["summary"] == "The run succeeded with exit status 0."
 
 
 async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
@@ -103,7 +103,7 @@ async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
     cluster.do(PauseJob(at=at(70), by="user:ada", job_id=run.job_id, paused=True))
     told = await cluster.why(at(60))
     assert told["summary"] == (
-        "It failed with exit status 1 (no further attempt was made: paused)."
+        "The run failed with exit status 1 (no further attempt was made: paused)."
     )
 
 
@@ -128,7 +128,7 @@ async def test_overlap_names_the_run_that_was_in_hand():
     cluster, run = launched()
     cluster.run_until(at(120))
     told = await reason_told(cluster, "overlap", "overlap", at(120))
-    assert f"run {run.id} was in hand" in told["summary"]
+    assert f"run {run.id} was still active" in told["summary"]
 
 
 async def test_paused_tells_who_paused():
@@ -137,8 +137,10 @@ async def test_paused_tells_who_paused():
     cluster.do(PauseJob(at=NOON, by="user:ada", job_id=job.id, paused=True))
     cluster.run_until(at(61))
     told = await reason_told(cluster, "paused", "paused")
-    assert told["now"][0]["text"].startswith("The job is paused by user:ada since 2026-11-24 12:00")
-    assert told["next"]["text"] == "No run will start by itself."
+    assert told["now"][0]["text"].startswith(
+        "The job has been paused by user:ada since 2026-11-24 12:00"
+    )
+    assert told["next"]["text"] == "No run is scheduled."
 
 
 async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
@@ -147,7 +149,7 @@ async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
     cluster.run_until(at(59.5))
     cluster.do(PauseJob(at=at(59.6), by="user:ada", job_id=job.id, paused=True))
     told = await reason_told(cluster, "paused", "paused")
-    assert told["summary"] == "It was skipped by user:ada: the job was paused."
+    assert told["summary"] == "The run was skipped by user:ada: the job was paused."
 
 
 async def test_cluster_paused():
@@ -174,9 +176,12 @@ async def test_replaced():
 @pytest.mark.parametrize(
     ("policy", "sentence"),
     [
-        ("skip", "misfire is skip, so nothing is caught up"),
-        ("run_once", "misfire is run_once, so only the newest missed tick within"),
-        ("run_all", "misfire is run_all, so ticks within 100 s are caught up and no others"),
+        ("skip", "the misfire policy is skip, so missed runs are not caught up"),
+        ("run_once", "the misfire policy is run_once, so only the newest missed run within"),
+        (
+            "run_all",
+            "the misfire policy is run_all, so only missed runs within 100 s are caught up",
+        ),
     ],
 )
 async def test_late_tells_the_misfire_policy(policy, sentence):
@@ -204,7 +209,7 @@ async def test_a_tick_that_was_caught_up_says_how_late_and_why():
     cluster.now = at(165)
     cluster.decide()
     told = await cluster.why(at(120))
-    assert "45 s late, because misfire is run_once" in text_of(told)
+    assert "45 s late, because the misfire policy is run_once" in text_of(told)
 
 
 async def test_no_target_when_the_window_ended():
@@ -215,7 +220,7 @@ async def test_no_target_when_the_window_ended():
     cluster.run_until(at(130))
     told = await reason_told(cluster, "no_target", "target")
     assert told["runs"][0]["state"] == "missed"
-    assert told["next"]["placement"]["text"] == "0 of 3 nodes match now"
+    assert told["next"]["placement"]["text"] == "0 of 3 nodes match"
 
 
 async def test_no_capacity():
@@ -248,8 +253,8 @@ async def test_node_down_for_the_row_of_a_node_that_is_silent():
     cluster.silent = {"n2": 10}
     cluster.run_until(at(61))
     told = await reason_told(cluster, "node_down", "node silence")
-    assert told["summary"] == "2 rows: 1 pending, 1 missed."
-    assert "for n2 (part 2 of 2)" in text_of(told)
+    assert told["summary"] == "2 runs: 1 pending, 1 missed."
+    assert "for n2 (shard 2 of 2)" in text_of(told)
 
 
 async def test_node_down_for_a_run_that_was_lost():
@@ -257,7 +262,7 @@ async def test_node_down_for_a_run_that_was_lost():
     cluster.silent = {run.node: 100}
     cluster.decide()
     told = await reason_told(cluster, "node_down", "node silence")
-    assert "lost: it may or may not have finished" in told["summary"]
+    assert "lost, and may or may not have finished" in told["summary"]
 
 
 @pytest.mark.parametrize(
@@ -285,7 +290,7 @@ async def test_requested_names_who_asked_for_the_end():
     cluster.do(RequestKill(at=at(61), by="user:ada", run_id=run.id))
     cluster.finish(run, RunState.KILLED)
     told = await reason_told(cluster, "requested", "requested")
-    assert "user:ada asked for its end." in text_of(told)
+    assert "user:ada requested to kill the run." in text_of(told)
 
 
 @pytest.mark.parametrize("reason", ["expired", "refused"])
@@ -293,7 +298,7 @@ async def test_a_run_that_nobody_approved(reason):
     cluster = Inquiry()
     run = cluster.trigger(cluster.add_job("job", "@manual", approver="admin"))
     told = await cluster.why(NOON)
-    assert "It waits for an admin of the job other than user:ada, until" in text_of(told)
+    assert "The run is waiting for an admin of the job other than user:ada, until" in text_of(told)
     if reason == "refused":
         cluster.do(DecideApproval(at=NOON, by="user:eve", run_id=run.id, is_approved=False))
     cluster.run_until(at(86400))
@@ -330,7 +335,7 @@ async def test_lock_held_names_the_lock_and_its_holder(overlap):
     cluster.run_until(at(60))
     told = await reason_told(cluster, "lock_held", "locks")
     assert f"the lock db is held by run {held.id}" in told["summary"]
-    waits = f"waits: the lock db is held by run {held.id}."
+    waits = f"is waiting: the lock db is held by run {held.id}."
     assert (waits in told["now"][0]["text"]) == (overlap != "skip")
 
 
@@ -343,7 +348,7 @@ async def test_dependency_failed_names_the_run_that_failed():
     cluster.finish(run, RunState.FAILED)
     told = await reason_told(cluster, "dependency_failed", "after")
     assert f"(run {run.id} of first ended as failed)" in told["summary"]
-    assert told["now"][0]["text"] == "It runs when a run of first ends."
+    assert told["now"][0]["text"] == "The job runs after an upstream job (first) finishes."
 
 
 async def test_the_moment_at_which_the_clock_was_set_back_is_told():

@@ -24,7 +24,7 @@ async def test_a_skipped_wall_time_is_dst_gap():
     told = await cluster.why("2026-03-29T02:30")
     assert (told["kind"], told["reason"]) == ("clock_change", "dst_gap")
     assert told["summary"] == (
-        "Sun 29 Mar 2026: 02:30 does not exist in Europe/Berlin: that run is left out."
+        "Sun 29 Mar 2026: 02:30 does not exist in Europe/Berlin: that run is skipped."
     )
     assert rules_of(told) == {"dst skip"}
 
@@ -38,7 +38,7 @@ async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
     told = await cluster.why("2026-03-29T02:30")
     assert (told["kind"], told["reason"]) == ("clock_change", "dst_gap")
     assert [row["id"] for row in told["runs"]] == [run.id]
-    assert told["summary"] == "It succeeded, with exit status 0."
+    assert told["summary"] == "The run succeeded with exit status 0."
 
 
 async def test_a_repeated_wall_time_is_dst_repeat():
@@ -57,9 +57,9 @@ async def test_a_time_between_ticks_names_its_neighbours():
     cluster.run_until(at(301))
     told = await cluster.why(at(390))
     assert told["sentences"][0]["text"] == (
-        "The schedule has no tick at 2026-11-24 12:06:30 UTC: the last before it is "
-        "2026-11-24 12:05:00 UTC and the next is 2026-11-24 12:10:00 UTC. "
-        "The nearest is 2026-11-24 12:05:00 UTC."
+        "No run is scheduled at 2026-11-24 12:06:30 UTC: the previous scheduled time is "
+        "2026-11-24 12:05:00 UTC and the next scheduled time is 2026-11-24 12:10:00 UTC. "
+        "Showing the nearest time, 2026-11-24 12:05:00 UTC."
     )
     assert told["kind"] == "row"
 
@@ -72,8 +72,8 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
     assert told["kind"] == "future"
     assert told["next"]["at"] == "2026-11-24T12:01:00.000Z"
     assert told["next"]["text"] == (
-        "The next tick is 2026-11-24 12:01:00 UTC, on one of (target.strategy least_loaded) "
-        "n1, n3; 3 of 3 nodes match now, 2 of them can take a run."
+        "The next run is scheduled for 2026-11-24 12:01:00 UTC, on one of n1, n3 "
+        "(target.strategy least_loaded); 3 of 3 nodes match, 2 available for new runs."
     )
 
 
@@ -99,7 +99,7 @@ async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
     cluster.replica.quorum = False
     told = await cluster.why(at(120))
     assert told["kind"] == "undecided"
-    assert told["now"][0]["text"] == "No leader has a majority, so nothing is launched."
+    assert told["now"][0]["text"] == "The cluster has no leader with quorum, so no runs can start."
 
 
 async def test_a_tick_that_the_ledger_keeps_no_more():
@@ -130,7 +130,7 @@ async def test_a_job_that_is_not_due_says_when_it_is():
     cluster.add_job(schedule="0 13 * * *")
     told = await cluster.why()
     assert told["now"][0]["text"] == (
-        "Nothing is due now: the next tick is 2026-11-24 13:00:00 UTC, in 60 min."
+        "No run is due now. The next scheduled time is 2026-11-24 13:00:00 UTC, in 60 min."
     )
 
 
@@ -138,7 +138,7 @@ async def test_a_retry_that_waits_is_named():
     cluster, run = launched(retries=Retries(count=1, delay_seconds=50))
     cluster.finish(run, RunState.FAILED)
     told = await cluster.why()
-    assert told["now"][0]["text"].startswith(f"Attempt 2 of run {run.id} waits until")
+    assert told["now"][0]["text"].startswith(f"Attempt 2 of run {run.id} is queued until")
     assert told["now"][0]["rule"] == "retries"
 
 
@@ -147,7 +147,7 @@ async def test_a_run_asked_for_by_hand_names_who_asked():
     job = cluster.add_job(schedule="@manual")
     cluster.trigger(job)
     told = await cluster.why()
-    assert "user:ada asked for it." in text_of(told)
+    assert "user:ada requested the run." in text_of(told)
 
 
 async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_nearer():
@@ -156,7 +156,7 @@ async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_ne
     cluster.now = at(118)
     told = await cluster.why()
     assert (told["kind"], told["runs"][0]["id"]) == ("row", run.id)
-    assert told["sentences"][0]["text"].startswith("The schedule made it due")
+    assert told["sentences"][0]["text"].startswith("The run was scheduled")
 
 
 async def test_a_run_after_another_tells_what_it_follows_from():
@@ -168,8 +168,8 @@ async def test_a_run_after_another_tells_what_it_follows_from():
     cluster.finish(run)
     cluster.decide()
     told = await cluster.why()
-    assert f"It follows from the end of run {run.id}, as the cluster recorded" in text_of(told)
-    assert "The leader n1 gave it to" in text_of(told)
+    assert f"The run was triggered when run {run.id} finished" in text_of(told)
+    assert "The leader n1 assigned the run to" in text_of(told)
 
 
 async def test_a_run_on_a_node_that_joined_says_so():
@@ -186,7 +186,7 @@ async def test_a_run_at_the_start_of_a_machine_says_so():
     for boot in ("one", "two"):
         cluster.do(PutNode(at=at(5), node=node("n9", boot=boot)))
     told = await cluster.why()
-    assert "n9's machine has started" in text_of(told)
+    assert "n9 booted" in text_of(told)
 
 
 async def test_a_time_that_is_none_and_a_job_that_is_not_there_are_told():

@@ -48,7 +48,7 @@ async def test_a_refused_change_is_in_it_too(busy):
     status, _ = await busy.problem("POST", "/api/v1/jobs", json=JOB)
     assert status == 409
     first = (await busy.get(AUDIT))["items"][0]
-    assert (first["action"], "exists already" in first["outcome"]) == ("job.create", True)
+    assert (first["action"], "already exists" in first["outcome"]) == ("job.create", True)
 
 
 @pytest.mark.parametrize(

@@ -64,7 +64,7 @@ async def test_a_token_that_others_may_know_is_not_refused_for_good(cut_door):
     cut_door.office.replica.cut = True
     answer = await cut_door.ask("GET", "/api/v1/jobs", headers=stranger)
     assert (answer.status, answer.headers["Retry-After"]) == (503, "1")
-    assert "no leader is known" in (await answer.json())["detail"]
+    assert "no known leader" in (await answer.json())["detail"]
     assert (await cut_door.ask("GET", "/healthz", headers=stranger)).status == 200
     cut_door.office.replica.cut = False
     assert (await cut_door.ask("GET", "/api/v1/jobs", headers=stranger)).status == 401
@@ -86,7 +86,7 @@ async def test_a_node_is_ready_when_it_has_a_leader(cut_door):
     cut_door.office.replica.cut = True
     ready = await cut_door.ask("GET", "/readyz", role=None)
     assert ready.status == 503
-    told = {"ready": False, "reason": "no leader is known", "cluster": "bad"}
+    told = {"ready": False, "reason": "no known leader", "cluster": "bad"}
     assert await ready.json() == told
     alive = await cut_door.ask("GET", "/healthz", role=None)
     assert (alive.status, await alive.json()) == (200, {"status": "ok"})
@@ -146,4 +146,7 @@ async def test_a_node_is_ready_once_the_cluster_has_it_among_its_nodes(door):
     assert (await door.ask("GET", "/readyz", role=None)).status == 200
     del door.office.replica.state.nodes["n1"]
     ready = await door.ask("GET", "/readyz", role=None)
-    assert (ready.status, "has not taken it in yet" in await ready.text()) == (503, True)
+    assert (ready.status, "has not finished joining the cluster" in await ready.text()) == (
+        503,
+        True,
+    )

@@ -47,7 +47,7 @@ async def test_a_change_to_an_older_version_gets_412(door, method, path, body):
     tag = changed.headers["ETag"]
     stale = await door.problem(method, JOBS + path, headers={"If-Match": '"1"'}, **body)
     assert stale[0] == 412
-    assert stale[1]["title"] == "Changed meanwhile"
+    assert stale[1]["title"] == "Version conflict"
     status, problem = await door.problem(method, JOBS + path, headers={"If-Match": "1"}, **body)
     assert status == 400
     assert "ETag" in problem["hint"]
@@ -105,7 +105,7 @@ async def test_if_none_match_star_only_creates(door):
     assert (made.status, again.status) == (201, 201), "the same request is answered as it was"
     star = {"If-None-Match": "*"}
     status, problem = await door.problem("PUT", f"{JOBS}/x", headers=star, json={"script": "b\n"})
-    assert (status, problem["detail"]) == (412, "the job exists already")
+    assert (status, problem["detail"]) == (412, "the job already exists")
     assert (await door.get(f"{JOBS}/x"))["script"] == "a\n"
 
 
@@ -224,7 +224,7 @@ async def test_a_run_may_be_asked_for_at_a_later_time(door, at, starts):
     job = await door.get(f"{JOBS}/backup")
     assert (job["next_run"], job["state"], job["running"]) == (starts, "waiting", 0)
     said = (await door.get(f"/api/v1/runs/{run['id']}"))["waits_for"]
-    assert f"waits until {starts[:10]}" in said
+    assert f"is queued until {starts[:10]}" in said
     taken_back = await door.ask("POST", f"/api/v1/runs/{run['id']}/kill")
     assert (await taken_back.json())["state"] == "killed"
     assert (await door.get(f"{JOBS}/backup"))["next_run"] is None

@@ -123,7 +123,7 @@ async def test_output_that_nobody_has_any_more_is_not_found(door):
     await door.office.logs.delete([key])
     status, body = await door.problem("GET", f"/api/v1/runs/{run_id}/log")
     assert status == 404
-    assert "nobody has the output" in body["detail"]
+    assert "no node has the logs" in body["detail"]
 
 
 async def _caller(door, run_id):

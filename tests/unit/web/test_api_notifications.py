@@ -109,7 +109,7 @@ async def test_a_webhook_to_a_known_service_keeps_its_form_and_names_the_kind(do
     there = {"kind": "webhook", "url": "https://discord.com/api/webhooks/1/x/slack"}
     told = await (await door.ask("PUT", OPS, json=there)).json()
     assert told["kind"] == "webhook"
-    assert "the kind discord" in told["hint"]
+    assert "the channel kind discord" in told["hint"]
 
 
 async def test_what_is_secret_stays_when_it_is_left_out(door):

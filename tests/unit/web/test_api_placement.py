@@ -8,7 +8,7 @@ async def test_a_job_shows_which_nodes_match_now_and_can_be_sent_back(door):
         "matching": ["n2"],
         "available": ["n2"],
         "total": 2,
-        "text": "1 of 2 nodes matches now",
+        "text": "1 of 2 nodes matches",
     }
     assert (await door.get("/api/v1/jobs"))["items"][0]["placement"] is None
     assert (await door.ask("PUT", "/api/v1/jobs/backup", json=job)).status == 200

@@ -194,7 +194,7 @@ async def test_a_smaller_role_is_refused_and_changes_nothing(door, endpoint):
     for role in smaller[endpoint.role]:
         status, body = await door.problem(endpoint.method, path, role=role, **sent)
         assert status == 403
-        assert f"needs the role {endpoint.role}" in body["detail"]
+        assert f"requires the {endpoint.role} role" in body["detail"]
     assert door.office.replica.state.digest() == before
 
 
@@ -268,4 +268,5 @@ async def test_what_does_not_exist_is_not_found(door, endpoint):
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
     status, body = await door.problem(endpoint.method, path, **sent)
     assert status == 404
-    assert "nope" in body["detail"] or "0" * 24 in body["detail"] or "no such" in body["detail"]
+    expected = ("nope", "0" * 24, "no such", "unknown webhook or ping URL")
+    assert any(text in body["detail"] for text in expected)

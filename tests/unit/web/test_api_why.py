@@ -4,8 +4,8 @@ async def test_why_answers_over_the_api(door):
     told = await door.get("/api/v1/jobs/backup/why", role="viewer")
     assert (told["kind"], told["job"]) == ("row", "backup")
     assert told["runs"][0]["id"] == run_id
-    assert told["summary"] == "It failed with exit status 1."
-    assert told["next"]["placement"]["text"] == "2 of 2 nodes match now"
+    assert told["summary"] == "The run failed with exit status 1."
+    assert told["next"]["placement"]["text"] == "2 of 2 nodes match"
 
 
 async def test_why_takes_a_time_on_the_clock_of_the_jobs_zone(door):
