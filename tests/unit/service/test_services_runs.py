@@ -118,7 +118,7 @@ async def test_a_running_run_tells_how_much_it_has_written_so_far(office):
 
 async def test_an_unknown_run_is_not_found(office):
     for ask in (office.services.runs.get, office.services.runs.log):
-        with pytest.raises(NotFound, match="run '.*' not found"):
+        with pytest.raises(NotFound, match=r"run '.*' not found"):
             await ask(VIEWER, "0" * 24)
 
 
