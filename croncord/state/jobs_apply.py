@@ -3,6 +3,7 @@
 
 import msgspec
 
+from croncord.domain.level import reworded
 from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.run import Kill
@@ -97,11 +98,11 @@ def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Out
             "after",
             before=f"jobs would wait for each other: {' after '.join(found)}",
         )
-    if old is not None and old.name != spec.name and (names := _users(state, old)):
+    if old is not None and old.name != spec.name and (jobs := _dependents(state, old)):
         return refuse(
             "conflict",
-            f"{names} after {old.name!r}; remove these dependencies before you rename it",
-            before=f"{names} after {old.name!r}; change them before its name",
+            f"{jobs}; remove the dependency before you rename the job",
+            before=f"{jobs}; change them before its name",
         )
     return None
 
@@ -126,12 +127,14 @@ def wrong_secret(state: ClusterState, spec: JobSpec) -> str:
     return ""
 
 
-def _users(state: ClusterState, job: Job) -> str:
-    """Return who runs after the job, as the beginning of a sentence; empty if nobody does."""
+def _dependents(state: ClusterState, job: Job) -> str:
+    """Return a clause that names the job's downstream jobs; empty if it has none."""
     names = [user.name for user in state.jobs_after(job.name)]
     if not names:
         return ""
-    return f"{join_names(names)} {'runs' if len(names) == 1 else 'run'}"
+    s = "s" if len(names) == 1 else ""
+    verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
+    return f"{join_names(names)} {verb} {job.name!r}"
 
 
 def timing(spec: JobSpec) -> tuple[object, ...]:
@@ -158,8 +161,12 @@ def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
         return refuse("not_found", "no such job")
     if command.expect_version is not None and job.version != command.expect_version:
         return refuse("version", f"the job is at version {job.version}")
-    if names := _users(state, job):
-        return refuse("conflict", f"{names} after {job.name!r}; change or delete them first")
+    if jobs := _dependents(state, job):
+        return refuse(
+            "conflict",
+            f"{jobs}; edit or delete the downstream jobs first",
+            before=f"{jobs}; change or delete them first",
+        )
     if job.next_due is not None and job.next_due <= command.at:
         return refuse(
             "behind",

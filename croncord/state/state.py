@@ -444,7 +444,7 @@ class ClusterState(NotifyTables):
             # What comes back from a silent node holds its locks beside those who got them meanwhile.
             given = [run_id for run_id in holders if self.open_runs[run_id].reconnected is None]
             assert len(given) <= min(holders.values()), f"{name} is held as often as it may be"
-        assert self._due == fresh._due, "next ticks are indexed"
+        assert self._due == fresh._due, "due times are indexed"
         assert all(run.is_open for run in self.open_runs.values()), "open runs are open"
         assert all(run.job_id in self.versions for run in self.open_runs.values()), "versions kept"
         closed = [run for rows in self.recent.values() for run in rows]

@@ -75,7 +75,7 @@ def read_authority(pem: bytes, key_pem: bytes) -> Authority:
     certificate = x509.load_pem_x509_certificate(pem)
     key = load_pem_private_key(key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise ValueError("the key is no elliptic curve key")  # noqa: TRY004 - a wrong file
+        raise ValueError("the key is not an elliptic curve key")  # noqa: TRY004 - a wrong file
     # By their bytes: older releases of `cryptography` take equal keys for different ones.
     ours, certified = (
         each.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
