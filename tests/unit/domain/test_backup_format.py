@@ -78,7 +78,7 @@ def test_it_does_not_matter_in_which_pieces_the_file_comes(cuts):
 
 @given(st.integers(0, len(WHOLE) - 1))
 def test_a_file_cut_short_anywhere_is_refused(size):
-    assert "is cut short: it ends after" in refusal(WHOLE[:size])
+    assert "is truncated: it stops after" in refusal(WHOLE[:size])
 
 
 @given(st.integers(0, len(WHOLE) - 1), st.integers(1, 255))
@@ -86,7 +86,8 @@ def test_a_file_with_one_changed_byte_is_refused(position, change):
     damaged = bytearray(WHOLE)
     damaged[position] ^= change
     assert any(
-        words in refusal(bytes(damaged)) for words in ("is damaged", "is cut short", "no backup")
+        words in refusal(bytes(damaged))
+        for words in ("is damaged", "is truncated", "not a CronCord backup")
     )
 
 
@@ -98,13 +99,13 @@ def test_two_halves_of_different_backups_are_no_backup():
 
 
 def test_bytes_after_the_end_and_frames_in_the_wrong_order_are_refused():
-    assert refusal(WHOLE + b"x") == "b.backup is damaged: bytes follow after its end"
-    assert "stands in the wrong place" in refusal(written(("rows", b"", 0), ("state", b"", 0)))
+    assert refusal(WHOLE + b"x") == "b.backup is damaged: there is extra data after the end marker"
+    assert "is out of order" in refusal(written(("rows", b"", 0), ("state", b"", 0)))
 
 
 def test_something_else_is_called_no_backup():
-    assert refusal(b"PK\x03\x04 a zip") == "b.backup is no backup of CronCord"
-    assert "is cut short" in refusal(b"")
+    assert refusal(b"PK\x03\x04 a zip") == "b.backup is not a CronCord backup"
+    assert "is truncated" in refusal(b"")
 
 
 def test_a_newer_format_is_refused_by_name_even_when_its_header_cannot_be_read():

@@ -51,10 +51,10 @@ def test_two_dead_machines_of_three_are_not_called_up():
     verdict, sentence = said(told)
     assert verdict == "bad"
     assert sentence == (
-        "No leader: nothing is launched and nothing can be changed; n2 (10.0.0.2:8471) does not "
+        "No leader: without a leader, no runs start and no changes are accepted; n2 (10.0.0.2:8471) does not "
         "answer, n3 (10.0.0.3:8471) does not answer; 1 of 3 nodes up."
     )
-    assert "Only if the disks of a majority are lost for good" in advice(told, "quorum")
+    assert "Only if most voters have permanently lost their disks" in advice(told, "quorum")
     assert "node remove" not in advice(told, "nodes")  # nobody could agree to it
     assert "node remove" in advice(cluster({}, {}, SILENT), "nodes")
 
@@ -65,10 +65,10 @@ def test_a_node_that_is_cut_off_says_so_and_not_that_the_cluster_stands_still():
     verdict, sentence = said(told)
     assert verdict == "bad"
     assert sentence == (
-        "Only n3 is cut off: n1 answers and says that n2 leads, but n2 (10.0.0.2:8471) does not "
+        "n3 is cut off from the cluster: n1 reports that n2 is the leader, but n2 (10.0.0.2:8471) does not "
         "answer."
     )
-    assert "Do not recover" in advice(told, "quorum")
+    assert "Do not run `cluster recover`" in advice(told, "quorum")
 
 
 def test_while_a_majority_answers_nobody_is_sent_to_recover():
@@ -80,11 +80,14 @@ def test_while_a_majority_answers_nobody_is_sent_to_recover():
 @pytest.mark.parametrize(
     ("told", "title"),
     [
-        (cluster({}, {}, {}), "All is well"),
-        (cluster({}, voters=1, majority=1, survives=0), "All is well"),
+        (cluster({}, {}, {}), "Healthy"),
+        (cluster({}, voters=1, majority=1, survives=0), "Healthy"),
         (cluster({}, {}, SILENT), "n3 is down"),
         (cluster({}, {}, {}, paused=True), "Paused"),
-        (cluster({}, {}, {}, node="n3", refusal="no room", **NOBODY), "n3 takes no part"),
+        (
+            cluster({}, {}, {}, node="n3", refusal="no room", **NOBODY),
+            "n3 cannot write to its disk",
+        ),
         (cluster({}, {}, {"state": "joining"}), "Needs attention"),
         (cluster({}, {}, {"clock_offset_ms": -900}), "Needs attention"),
         (cluster({}, {}, {"disk": {"used_bytes": 97, "total_bytes": 100}}), "Needs attention"),
@@ -102,7 +105,7 @@ def test_while_a_majority_answers_nobody_is_sent_to_recover():
         ),
         (
             cluster({}, {}, {}, troubled_jobs=[{"job": "backup", "state": "missed"}]),
-            "1 job needs a look",
+            "1 job needs attention",
         ),
         (
             cluster({}, {}, {}, stranded_runs=[STRANDED]),
@@ -113,7 +116,7 @@ def test_while_a_majority_answers_nobody_is_sent_to_recover():
 def test_nothing_is_called_well_that_is_not(told, title):
     health = judge(told)
     assert health.title == title
-    assert (health.verdict == "ok") == (title == "All is well")
+    assert (health.verdict == "ok") == (title == "Healthy")
 
 
 def test_what_a_node_says_of_itself_is_told_with_its_name_unless_it_is_long_gone():
@@ -125,14 +128,14 @@ def test_what_a_node_says_of_itself_is_told_with_its_name_unless_it_is_long_gone
 def test_the_worst_comes_first():
     told = cluster({"clock_offset_ms": 700}, {"disk": {"used_bytes": 99, "total_bytes": 100}}, {})
     assert said(told)[1] == (
-        "Needs attention: the disk of n2 is 99 % full (and 1 more); n1 leads, 3 of 3 nodes up, 1 "
-        "may fail."
+        "Needs attention: the disk of n2 is 99 % full (and 1 more); n1 is the leader, 3 of 3 nodes up, "
+        "can tolerate 1 node failure."
     )
 
 
 def test_a_run_without_a_node_is_named_with_its_reason():
     told = judge(cluster({}, {}, {}, stranded_runs=[STRANDED, STRANDED]))
-    message = "gpu waits for a node since 2026-11-24 12:00:00 UTC: no node matches (and 1 more)"
+    message = "gpu has been waiting for a node since 2026-11-24 12:00:00 UTC: no node matches (and 1 more)"
     assert HealthCheck("runs", "bad", message, "croncord job why gpu") in told.checks
 
 

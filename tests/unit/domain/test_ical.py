@@ -204,21 +204,25 @@ def test_past_events_take_no_room_from_those_to_come():
 @pytest.mark.parametrize(
     ("lines", "line", "words"),
     [
-        (["DTSTART:yesterday"], 4, "'YESTERDAY' cannot be read"),
-        (["DTSTART;TZID=Mars/Olympus:20270301T100000"], 4, "'Mars/Olympus' is not known"),
-        ([*NINE, "RRULE:FREQ=DAILY;NONSENSE=1"], 6, "cannot be read"),
+        (["DTSTART:yesterday"], 4, "'YESTERDAY' cannot be parsed"),
+        (["DTSTART;TZID=Mars/Olympus:20270301T100000"], 4, "'Mars/Olympus' is unknown"),
+        ([*NINE, "RRULE:FREQ=DAILY;NONSENSE=1"], 6, "cannot be parsed"),
         ([*NINE, "RRULE:FREQ=DAILY;INTERVAL=0"], 6, "INTERVAL must be at least 1"),
-        ([*NINE, "RRULE:"], 6, "cannot be read"),
-        (["DTSTART:20270301T100000Z", "DURATION:a while"], 5, "cannot be read"),
-        (["DTSTART:20270301T100000Z", "DURATION:20270301"], 5, "is no duration such as PT2H"),
+        ([*NINE, "RRULE:"], 6, "cannot be parsed"),
+        (["DTSTART:20270301T100000Z", "DURATION:a while"], 5, "cannot be parsed"),
+        (["DTSTART:20270301T100000Z", "DURATION:20270301"], 5, "is not a duration such as PT2H"),
         (
             ["DTSTART:20270301T100000Z", "DURATION:PT1H", "RRULE:FREQ=HOURLY"],
             2,
-            "exceeds 5,000 periods",
+            "over the limit of 5,000 periods",
         ),
-        (["RECURRENCE-ID;RANGE=THISANDPRIOR:20270111T080000Z", *NINE], 4, "is not read"),
-        (["DTSTART:20270301T100000Z", "DTEND;TZID=Asia/Tokyo:00010101T000000"], 2, "be placed"),
-        (["END:VTODO"], 4, "END:VTODO stands where END:VEVENT must"),
+        (["RECURRENCE-ID;RANGE=THISANDPRIOR:20270111T080000Z", *NINE], 4, "is not supported"),
+        (
+            ["DTSTART:20270301T100000Z", "DTEND;TZID=Asia/Tokyo:00010101T000000"],
+            2,
+            "cannot determine the time",
+        ),
+        (["END:VTODO"], 4, "expected END:VEVENT, found END:VTODO"),
     ],
 )
 def test_what_cannot_be_read_is_told_with_its_line(lines, line, words):
@@ -232,9 +236,9 @@ def test_what_cannot_be_read_is_told_with_its_line(lines, line, words):
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("<html>", "line 1: a calendar begins with BEGIN:VCALENDAR"),
+        ("<html>", "line 1: a calendar must begin with BEGIN:VCALENDAR"),
         ("", "text: is empty"),
-        ("BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20270101", "line 3: the file is cut off"),
+        ("BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20270101", "line 3: the file is truncated"),
     ],
 )
 def test_what_is_no_whole_calendar_is_refused(text, words):

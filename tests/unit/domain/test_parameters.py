@@ -48,7 +48,7 @@ def test_an_answer_is_what_the_script_gets(kind, text, value):
     ("kind", "text", "message"),
     [
         ("number", "1e5", "'1e5' is not a number such as 12 or 0.5"),
-        ("number", "1,500", "'1,500' could be 1500 or 1.500: write one of them"),
+        ("number", "1,500", "'1,500' could be 1500 or 1.500; write it in one of these forms"),
         ("number", "1,500,000", "'1,500,000' is not a number such as 12 or 0.5"),
         ("number", "\u0663", "is not a number"),
         ("boolean", "maybe", "'maybe' is neither true nor false"),
@@ -83,14 +83,18 @@ def test_defaults_may_be_written_as_files_have_them():
     [
         ([{"name": "A"}, {"name": "A"}], "A", "is declared twice"),
         ([{"name": "CRONCORD_A"}], "CRONCORD_A", "are set by CronCord"),
-        ([{"name": "HOME"}], "HOME", "stands in `environment` too"),
-        ([{"name": "TOKEN"}], "TOKEN", "stands in `secrets` too"),
-        ([{"name": "A", "kind": "choice"}], "A.choices", "a choice needs some"),
-        ([{"name": "A", "choices": ["a"]}], "A.choices", "are for the kind choice, not for text"),
+        ([{"name": "HOME"}], "HOME", "is also defined in `environment`"),
+        ([{"name": "TOKEN"}], "TOKEN", "is also defined in `secrets`"),
+        ([{"name": "A", "kind": "choice"}], "A.choices", "required for a parameter of kind choice"),
+        (
+            [{"name": "A", "choices": ["a"]}],
+            "A.choices",
+            "apply only to the kind choice, not to text",
+        ),
         ([{**REGION, "default": "asia"}], "REGION.default", "'asia' is not one of eu, us"),
-        ([{"name": "A", "kind": "secret", "default": "hush"}], "A.default", "for all to read"),
-        ([{"name": "A", "pattern": "("}], "A.pattern", "is no regular expression"),
-        ([{"name": "A", "pattern": "(" * 500}], "A.pattern", "is no regular expression"),
+        ([{"name": "A", "kind": "secret", "default": "hush"}], "A.default", "readable by anyone"),
+        ([{"name": "A", "pattern": "("}], "A.pattern", "is not a valid regular expression"),
+        ([{"name": "A", "pattern": "(" * 500}], "A.pattern", "is not a valid regular expression"),
         ([{"name": "A", "kind": "date", "pattern": "."}], "A.pattern", "kinds text and secret"),
     ],
 )
@@ -112,7 +116,7 @@ def test_a_declaration_that_makes_no_sense_is_told(parameters, field, message):
 )
 def test_a_job_that_could_never_start_by_itself_is_refused(starts, cause):
     asked = {"name": "CUSTOMER", "required": True}
-    with pytest.raises(Invalid, match=f"the job could never start {cause}: give it a default"):
+    with pytest.raises(Invalid, match=f"the job could never start {cause}: add a default"):
         read(asked, **starts)
     assert read(asked)
     assert read({**asked, "default": "all"}, **starts)
@@ -165,12 +169,12 @@ def test_a_parameter_may_have_other_values_for_some_schedules():
     [
         (
             {"by_schedule": {"0 4 * * *": "x"}},
-            "'0 4 \\* \\* \\*' is none of the job's schedules: '0 3",
+            "'0 4 \\* \\* \\*' is not one of the job's schedules: '0 3",
         ),
         ({"kind": "number", "by_schedule": {"0 3 * * 0": "x"}}, "'x' is not a number"),
         (
             {"kind": "secret", "by_schedule": {"0 3 * * 0": "hush"}},
-            "would be there for all to read",
+            "would be readable by anyone who can see the job",
         ),
         ({"required": True, "by_schedule": {"0 3 * * 0": "x"}}, "is required and has no default"),
     ],

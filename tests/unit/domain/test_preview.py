@@ -44,7 +44,7 @@ def test_the_policy_for_clock_changes_counts():
 def test_remarks_on_the_expression_stand_before_those_on_the_clock():
     answer = preview("*/7 2 * * *", "Europe/Berlin", AFTER, 0)
     assert answer["times"] == answer["local"] == []
-    assert answer["notes"][0].startswith("*/7 in the minute field is not even")
+    assert answer["notes"][0].startswith("*/7 in the minute field gives uneven intervals")
     assert len(answer["notes"]) == 4
 
 

@@ -19,11 +19,9 @@ def test_a_story_can_be_told_without_the_definition_that_a_run_pinned():
     (run,) = cluster.claim_all()
     cluster.finish(run, RunState.TIMED_OUT, reason=Reason.TIMEOUT)
     row = cluster.rows[-1]
-    assert (
-        explain_run(row, None)[-1].text == "It was ended at its time limit: its time limit passed."
-    )
+    assert explain_run(row, None)[-1].text == "The run timed out: it exceeded its timeout."
     told = explain_run(row, job.spec)
-    assert told[-1].text.endswith("its time limit of 90 s passed.")
+    assert told[-1].text.endswith("it exceeded its timeout of 90 s.")
     assert told[0].text.endswith("(2026-11-24 13:01:00 in Europe/Berlin).")
 
 

@@ -71,7 +71,7 @@ def test_of_a_run_that_goes_on_only_its_length_can_be_judged():
     running = run(0, 0, state="running")
     assert find(running, STEADY, NOON + timedelta(minutes=20)) is None
     found = find(running, STEADY, NOON + timedelta(minutes=25))
-    assert found.words == "went on for over 25 min; 18 of the last 20 took 9.1 to 10.8 min"
+    assert found.words == "ran for over 25 min; 18 of the last 20 took 9.1 to 10.8 min"
 
 
 def test_a_run_is_held_against_its_like():

@@ -43,7 +43,7 @@ class Hostile(msgspec.Struct, frozen=True, kw_only=True):
 
 HOSTILE = [
     Hostile(
-        name="fork bomb",
+        name="runs a fork bomb",
         script="[ $(id -u) = 0 ] && exit 99; f() { f | f & }; f; sleep 600",
         changes={"processes": 30, "timeout_seconds": 2, "kill_grace_seconds": 0},
         user="games",
@@ -51,26 +51,26 @@ HOSTILE = [
         grouped_outcome="limit_processes",
     ),
     Hostile(
-        name="more processes than allowed",
+        name="exceeds its process limit",
         script="for i in $(seq 12); do sleep 600 & done; wait",
         changes={"processes": 6},
         outcome="limit_processes",
-        detail="than its limit of 6",
+        detail="limit of 6",
     ),
     Hostile(
-        name="double fork and setsid",
+        name="detaches with a double fork and setsid",
         script="(setsid bash -c 'setsid sleep 600 & sleep 600' &); echo ready; sleep 600",
         kill_when=b"ready",
         outcome="killed",
     ),
     Hostile(
-        name="empties its environment and becomes a daemon",
+        name="clears its environment and daemonizes",
         script="(env -i setsid sleep 600 >&- 2>&- &); echo ready; sleep 600",
         kill_when=b"ready",
         outcome="killed",
     ),
     Hostile(
-        name="ignores TERM",
+        name="ignores SIGTERM",
         script="trap '' TERM; echo ready; while :; do sleep 1; done",
         kill_when=b"ready",
         grace_seconds=1,
@@ -78,7 +78,7 @@ HOSTILE = [
         signal=9,
     ),
     Hostile(
-        name="takes its time after TERM",
+        name="shuts down slowly after SIGTERM",
         script="trap 'sleep 0.3; echo clean; exit 9' TERM; echo ready; while :; do sleep 0.1; done",
         kill_when=b"ready",
         grace_seconds=60,
@@ -87,7 +87,7 @@ HOSTILE = [
         stdout=b"ready\nclean\n",
     ),
     Hostile(
-        name="starts children when TERM comes",
+        name="starts child processes on SIGTERM",
         script="trap 'for i in 1 2 3 4 5; do setsid sleep 600 & done' TERM; echo ready; "
         "while :; do sleep 0.1; done",
         kill_when=b"ready",
@@ -96,7 +96,7 @@ HOSTILE = [
         signal=9,
     ),
     Hostile(
-        name="forks and exits without end",
+        name="forks and exits in an endless loop",
         script=PYTHON
         + "import os, time\nif os.fork():\n    print('ready', flush=True)\n    time.sleep(600)\n"
         "while True:\n    if os.fork():\n        os._exit(0)\n    time.sleep(0.001)\n",
@@ -104,7 +104,7 @@ HOSTILE = [
         outcome="killed",
     ),
     Hostile(
-        name="stops itself",
+        name="suspends itself with SIGSTOP",
         script="kill -STOP $$",
         changes={"timeout_seconds": 1, "kill_grace_seconds": 60},
         outcome="timed_out",
@@ -123,20 +123,20 @@ HOSTILE = [
         stdout=b"before\n",
     ),
     Hostile(
-        name="kills everything it may",
+        name="kills every process that it can signal",
         script="[ $(id -u) = 0 ] && exit 99; sleep 600 & kill -9 -1; exit 8",
         user="games",
         exit_code=8,
     ),
-    Hostile(name="sends itself signals", script="kill -HUP $$; kill -SEGV $$", signal=1),
+    Hostile(name="sends itself a fatal signal", script="kill -HUP $$; kill -SEGV $$", signal=1),
     Hostile(
-        name="stops what watches over it",
+        name="suspends its shim",
         script="kill -STOP $PPID; sleep 600",
         changes={"kill_grace_seconds": 0, "timeout_seconds": 1},
         outcome="timed_out",
     ),
     Hostile(
-        name="stops what watches over it when TERM comes",
+        name="suspends its shim on SIGTERM",
         script="trap 'kill -STOP $PPID; sleep 600' TERM; echo ready; while :; do sleep 0.1; done",
         kill_when=b"ready",
         grace_seconds=1,
@@ -144,20 +144,20 @@ HOSTILE = [
         signal=9,
     ),
     Hostile(
-        name="kills what watches over it",
+        name="kills its shim",
         script="setsid sleep 600 & kill -9 $PPID; sleep 600",
         changes={"kill_grace_seconds": 0},
         outcome="runner_killed",
-        detail="the process that watched over it was killed",
+        detail="the run's supervisor process was killed",
     ),
     Hostile(
-        name="closes its output and lives on",
+        name="closes stdout and stderr and keeps running",
         script="exec >&- 2>&-; sleep 0.3; exit 4",
         exit_code=4,
         stdout=b"",
     ),
     Hostile(
-        name="closes all descriptors",
+        name="closes all file descriptors",
         script=PYTHON + "import os, time\nos.closerange(0, 4096)\ntime.sleep(0.2)\nos._exit(5)\n",
         exit_code=5,
         stdout=b"",
@@ -168,17 +168,17 @@ HOSTILE = [
         changes={"log_bytes": MEGABYTE},
         exit_code=0,
         stdout_bytes=MEGABYTE,
-        detail="98951424 bytes of output were dropped",
+        detail="98951424 bytes of logs were dropped",
     ),
     Hostile(
-        name="prints without end, with on_limit kill",
+        name="prints endlessly, with on_limit: kill",
         script="yes",
         changes={"log_bytes": MEGABYTE, "on_limit": "kill", "kill_grace_seconds": 0},
         outcome="limit_log",
         stdout_bytes=MEGABYTE,
     ),
     Hostile(
-        name="never ends a line",
+        name="never prints a newline",
         script="head -c 300000 /dev/zero | tr '\\0' x",
         exit_code=0,
         stdout=b"x" * 300_000,
@@ -190,33 +190,33 @@ HOSTILE = [
         stdout=b"x" * 20_000,
     ),
     Hostile(
-        name="prints bytes of all kinds",
+        name="prints binary data",
         script=PYTHON
         + "import os\nos.write(1, bytes(range(256)) * 9 + b'\\xff\\n::progress \\xfe\\n')\n",
         exit_code=0,
         stdout=bytes(range(256)) * 9 + b"\xff\n::progress \xfe\n",
     ),
     Hostile(
-        name="prints after its end",
+        name="prints from a child process after it exits",
         script="(while kill -0 $$ 2>&-; do sleep 0.01; done; echo late) & echo early",
         exit_code=0,
         stdout=b"early\nlate\n",
     ),
     Hostile(
-        name="leaves a child that holds its output",
+        name="leaves a child process that keeps stdout open",
         script="sleep 600 & exit 0",
         exit_code=0,
-        detail="1 processes it started still run and were left alone",
+        detail="1 processes started by the script are still running and were not killed",
         leaves=True,
     ),
     Hostile(
-        name="removes its own directory",
+        name="deletes its run directory",
         script='rm -rf "$(dirname "$0")"; echo gone; exit 6',
         exit_code=6,
         stdout=b"gone\n",
     ),
     Hostile(
-        name="empties its own spool",
+        name="truncates its log spool file",
         script="echo one; until [ -e '{place}/continue' ]; do sleep 0.01; done; "
         ': > "$(dirname "$0")/spool"; exit 6',
         continue_when=b"one\n",
@@ -224,26 +224,26 @@ HOSTILE = [
         stdout=b"one\n",
     ),
     Hostile(
-        name="removes the socket by which it is ended",
+        name="deletes the shim's control socket",
         script='rm "$(dirname "$0")/control"; echo ready; sleep 600',
         kill_when=b"ready",
         outcome="killed",
     ),
     Hostile(
-        name="huge environment from the job",
+        name="has an oversized environment in its job definition",
         script="true",
         changes={"environment": {f"A{i}": "x" * 32768 for i in range(200)}},
         outcome="start_failed",
-        detail="the environment is too large for this machine",
+        detail="the environment variables exceed this node's size limit",
     ),
     Hostile(
-        name="huge environment of its own making",
+        name="creates an oversized environment",
         script="export X=$(head -c 200000 /dev/zero | tr '\\0' x); /bin/true",
         exit_code=126,
         stderr=b"Argument list too long",
     ),
     Hostile(
-        name="zombie children",
+        name="creates zombie processes",
         script=PYTHON
         + "import os, time\nfor _ in range(100):\n    if not os.fork():\n        os._exit(0)\n"
         "print('ready', flush=True)\ntime.sleep(600)\n",
@@ -251,63 +251,63 @@ HOSTILE = [
         outcome="killed",
     ),
     Hostile(
-        name="orphans that end later",
+        name="leaves orphaned processes that exit later",
         script="for pid in $(for i in $(seq 50); do (sleep 0.1 >&- 2>&- & echo $!); done); do "
         "while kill -0 $pid 2>&-; do sleep 0.01; done; done; exit 3",
         exit_code=3,
     ),
     Hostile(
-        name="a process name made to confuse",
+        name="uses a misleading process name",
         script="bash -c \"exec -a $'x) S 1 1 1 \\n' sleep 600\" & "
         "cp /bin/sleep '{place}/a) Z 1'; '{place}/a) Z 1' 600 & echo ready; sleep 600",
         kill_when=b"ready",
         outcome="killed",
     ),
     Hostile(
-        name="missing interpreter",
+        name="specifies a missing interpreter",
         script="#!/no/such/program\n",
         outcome="start_failed",
-        detail="there is no such file on this machine",
+        detail="no such file on this node",
     ),
     Hostile(
-        name="interpreter of a foreign format",
+        name="specifies an interpreter with an invalid binary format",
         script="#!{place}/foreign\n",
         outcome="start_failed",
-        detail="is not a program this machine can run",
+        detail="not an executable format that this node can run",
     ),
     Hostile(
-        name="starts a program of a foreign format",
+        name="starts a program with an invalid binary format",
         script="{place}/foreign; exit $?",
         exit_code=126,
         stderr=b"Exec format error",
     ),
     Hostile(
-        name="prints to the terminal",
+        name="writes to the terminal",
         script="echo x > /dev/tty && exit 1; exit 3",
         exit_code=3,
         stdout=b"",
         stderr=b"/dev/tty",
     ),
     Hostile(
-        name="waits for input",
+        name="reads from stdin",
         script='read -r line; echo "[$line]"; cat | wc -c',
         exit_code=0,
         stdout=b"[]\n0\n",
     ),
     Hostile(
-        name="fills a disk up to a limit",
+        name="writes files until it reaches a size limit",
         script="ulimit -f 100; head -c 10000000 /dev/zero > '{place}/fill'; exit $?",
         exit_code=153,
     ),
     Hostile(
-        name="takes too much memory",
+        name="exceeds its memory limit",
         script=PYTHON + "import time\nx = b'x' * (200 << 20)\ntime.sleep(600)\n",
         changes={"memory_bytes": 64 * MEGABYTE},
         outcome="limit_memory",
-        detail="than its limit of 67108864",
+        detail="limit of 67108864",
     ),
     Hostile(
-        name="opens files without end",
+        name="opens files endlessly",
         script=PYTHON
         + "import os, sys\nfiles = []\ntry:\n    while True:\n        files.append(os.open('/', 0))\n"
         "except OSError as error:\n    sys.exit(error.errno)\n",
@@ -315,7 +315,7 @@ HOSTILE = [
         exit_code=24,
     ),
     Hostile(
-        name="keeps the processor busy",
+        name="runs an endless CPU loop",
         script="while :; do :; done",
         changes={"timeout_seconds": 1, "kill_grace_seconds": 60, "nice": 19},
         outcome="timed_out",

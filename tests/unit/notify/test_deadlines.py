@@ -81,7 +81,7 @@ def test_a_run_may_pass_its_deadline_and_take_too_long_at_one_look():
     cluster.now += timedelta(minutes=10)
     cluster.wait(2)
     said = sorted(headline(it.notice)[:24] for it in cluster.state.deliveries.values())
-    assert said == ["report has not ended by ", "report takes too long: it"[:24]]
+    assert said == ["report is taking too lon", "report missed its deadli"]
 
 
 def test_the_notices_say_by_when_and_why():
@@ -89,9 +89,9 @@ def test_the_notices_say_by_when_and_why():
     run = cluster.start(job)
     cluster.wait(21)
     before, after = (text(it.notice) for it in cluster.state.deliveries.values())
-    assert "report will hardly end by 2026" in before
-    assert "It usually takes 30 min; 19 min are left." in before
-    assert "report has not ended by 2026" in after
+    assert "report is likely to miss its deadline of 2026" in before
+    assert "The job usually takes 30 min; the deadline is in 19 min." in before
+    assert "report missed its deadline of 2026" in after
     cluster.finish(cluster.state.open_runs[run.id], RunState.SUCCEEDED)
     assert [kind for _, kind in cluster.told()] == ["too_long", "too_long", "recovery"]
     assert len(cluster.state.watches) == 0

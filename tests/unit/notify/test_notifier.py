@@ -11,7 +11,7 @@ from croncord.domain.notification import Notify
 from croncord.notify.webhook import DeliveryError
 
 PARTLY = DeliveryError(
-    "450", reached=True, left=("ada@example.com",), refused="not taken for gone@example.com: 550"
+    "450", reached=True, left=("ada@example.com",), refused="rejected for gone@example.com: 550"
 )
 
 
@@ -177,7 +177,7 @@ async def test_who_is_left_gets_it_later_when_that_can_be_agreed_on(stage, level
     await stage.passes(20)
     assert stage.sink.calls == calls, "nobody gets it twice"
     (done,) = stage.state.delivered.values()
-    assert done.detail == ("not taken for gone@example.com: 550" if level > 1 else "")
+    assert done.detail == ("rejected for gone@example.com: 550" if level > 1 else "")
 
 
 async def test_a_slow_channel_keeps_no_other_back(stage):
@@ -198,7 +198,7 @@ async def test_a_fault_of_ours_is_an_attempt_that_failed(stage, caplog):
     stage.sink.fault = RuntimeError("oh")
     await stage.fails()
     await stage.settle()
-    assert "handing a notice to ops broke" in caplog.text
+    assert "internal error while sending a notification to ops" in caplog.text
     (left,) = stage.state.deliveries.values()
     assert left.tries == 1
     stage.sink.fault = None

@@ -95,7 +95,7 @@ async def test_only_a_leader_with_a_majority_gives_signs_of_life(caplog):
         await stage.do(SetNotifySettings(at=stage.clock.now(), settings=rule))
         await stage.passes(35)
         assert [later - first for first, later in pairwise(beats)] == [10] * 3
-        assert caplog.text.count("the heartbeat") == 2
+        assert caplog.text.count("the cluster heartbeat") == 2
         seat.has_quorum = False
         await stage.passes(30)
         seat.has_quorum, seat.leads = True, False

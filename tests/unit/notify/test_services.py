@@ -159,7 +159,7 @@ async def test_what_is_not_taken_is_told_in_the_words_of_the_service(
         sink.status, sink.body = status, said.encode()
         with pytest.raises(DeliveryError) as caught:
             await senders.send(state(), channel(kind, sink.url), delivery())
-    assert str(caught.value) == f"127.0.0.1 answered {told}"
+    assert str(caught.value) == f"127.0.0.1 responded with HTTP {told}"
     assert caught.value.reached
 
 

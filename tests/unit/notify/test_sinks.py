@@ -134,7 +134,7 @@ async def test_a_webhook_that_says_no_is_quoted_without_its_address(sinks, statu
         told = await refused(sinks.send(state(), channel("webhook", sink.url), delivery()))
     assert len(sink.requests) == 1, "redirects are not followed"
     assert told == (
-        f"127.0.0.1 answered {status}: {('no to *** ' + ' ' + 'x' * 100)[:100]}",
+        f"127.0.0.1 responded with HTTP {status}: {('no to *** ' + ' ' + 'x' * 100)[:100]}",
         reached,
     )
     assert "secret" not in told[0]
@@ -155,7 +155,7 @@ async def test_a_webhook_that_never_answers_is_given_up(sinks, monkeypatch):
         silent.listen()
         url = f"http://127.0.0.1:{silent.getsockname()[1]}/secret"
         words, reached = await refused(sinks.send(state(), channel("webhook", url), delivery()))
-    assert "did not answer" in words
+    assert "did not respond" in words
     assert not reached
 
 
@@ -175,14 +175,14 @@ async def test_an_https_address_that_speaks_no_tls_is_said_to_be_one(sinks):
     with http_sink() as sink:
         url = sink.url.replace("http:", "https:")
         words, _ = await refused(sinks.send(state(), channel("webhook", url), delivery()))
-    assert "no TLS connection came about: the other end speaks none" in words
+    assert "TLS handshake failed: the other side does not use TLS" in words
 
 
 async def test_an_address_that_was_sealed_under_another_secret_is_said_to_be_unreadable(sinks):
     sealed = SecretVault(b"another secret").seal(f"{CHANNEL_SEAL}ops", "http://127.0.0.1/")
     odd = msgspec.structs.replace(channel("webhook"), sealed=sealed)
     words, _ = await refused(sinks.send(state(), odd, delivery()))
-    assert "set it again" in words
+    assert "set the channel again" in words
 
 
 async def test_the_heartbeat_is_a_call_of_its_address(sinks):
@@ -193,7 +193,9 @@ async def test_the_heartbeat_is_a_call_of_its_address(sinks):
         agreed.notify_settings[NOTIFY_KEY] = rule
         await sinks.beat(agreed)
         sink.status = 500
-        assert (await refused(sinks.beat(agreed)))[0].startswith("127.0.0.1 answered 500")
+        assert (await refused(sinks.beat(agreed)))[0].startswith(
+            "127.0.0.1 responded with HTTP 500"
+        )
     assert [method for method, *_ in sink.requests] == ["GET", "GET"]
 
 
@@ -224,7 +226,7 @@ async def test_a_domain_beyond_ascii_is_written_so_that_every_server_takes_it(si
         agreed = state(sink.port, security="none")
         to = channel("email", to=("ops@Müller.example", "gone@müller.example", "a@b.example"))
         receipt = await sinks.send(agreed, to, delivery())
-    assert receipt.refused == "not taken for gone@müller.example: 550 user unknown"
+    assert receipt.refused == "rejected for gone@müller.example: 550 user unknown"
     assert sink.mails[0][1] == ["ops@xn--mller-kva.example", "a@b.example"]
     assert "ops@xn--mller-kva.example" in sink.mails[0][2]["To"]
 
@@ -267,7 +269,7 @@ async def test_a_receiver_that_the_server_does_not_know_is_told(sinks):
         sink.refuse = "550 no such user"
         to = channel("email", to=("nobody@example.com",))
         told = await refused(sinks.send(state(sink.port, security="none"), to, delivery()))
-    assert told == ("127.0.0.1 refuses nobody@example.com: 550 no such user", True)
+    assert told == ("127.0.0.1 rejected nobody@example.com: 550 no such user", True)
 
 
 async def test_one_closed_mailbox_repeats_nothing_to_the_others(sinks):
@@ -277,7 +279,7 @@ async def test_one_closed_mailbox_repeats_nothing_to_the_others(sinks):
         agreed, to = state(sink.port, security="none"), channel("email", to=everybody)
         with pytest.raises(DeliveryError, match=r"grey@example\.com: 450 greylisted") as caught:
             await sinks.send(agreed, to, delivery())
-        assert caught.value.refused == "not taken for gone@example.com: 550 user unknown"
+        assert caught.value.refused == "rejected for gone@example.com: 550 user unknown"
         again = msgspec.structs.replace(delivery(), left=caught.value.left)
         sink.refuse_one = {}
         assert not (await sinks.send(agreed, to, again)).refused
@@ -357,7 +359,10 @@ async def test_a_command_gets_each_kind_on_its_standard_input(tmp_path):
 
 async def test_only_commands_that_the_node_allows_are_run(sinks):
     told = await refused(sinks.send(state(), channel("command", command="/bin/sh"), delivery()))
-    assert told == ("n1 allows no command named /bin/sh: start it with --notify-command", False)
+    assert told == (
+        "n1 does not allow the command /bin/sh; start the node with --notify-command",
+        False,
+    )
 
 
 @pytest.mark.parametrize(
@@ -366,7 +371,7 @@ async def test_only_commands_that_the_node_allows_are_run(sinks):
         ("echo oh no >&2; exit 3", "page: exit status 3: oh no"),
         ("kill -9 $$", "page: signal 9"),
         ("sleep 2 & exit 4", "page: exit status 4"),
-        ("exec sleep 600", "page did not end within 0 s"),
+        ("exec sleep 600", "page did not finish within 0 s"),
     ],
 )
 async def test_a_command_that_fails_or_hangs_is_told_of(tmp_path, monkeypatch, text, told):

@@ -68,7 +68,7 @@ async def test_a_run_that_goes_on_is_told_while_it_does(nights):
         await nights.stage.clock.advance(60)
         await nights.unusual.look()
     said = nights.stage.state.open_runs[run].unusual
-    assert said == "went on for over 21 min; 10 of the last 12 took 10 min"
+    assert said == "ran for over 21 min; 10 of the last 12 took 10 min"
     await nights.stage.ends(run, "succeeded")
     await nights.unusual.look()
     assert nights.stage.state.run(run).unusual == said

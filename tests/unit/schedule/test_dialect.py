@@ -71,32 +71,38 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
         (
             "0 0 * FOO *",
             (
-                "month: 'foo' is not understood; write *, 1-12 or JAN-DEC, a range a-b, "
+                "month: 'foo' is not valid; write *, 1-12 or JAN-DEC, a range a-b, "
                 "a step */n, or a list"
             ),
         ),
-        ("0 0 * * MON#6", "weekday: 'mon#6': after # stands 1 to 5, the how-manieth in the month"),
+        (
+            "0 0 * * MON#6",
+            "weekday: 'mon#6': # must be followed by 1 to 5, as in MON#2 for the second Monday of the month",
+        ),
         ("0 0 * * L", "weekday: L needs a day, as in 5L for the last Friday of the month"),
         ("0 0 * * 1,2#1", "weekday: plain weekdays and those with # or L cannot share one list"),
-        ("0 0 15W,20 * *", "day of month: W (nearest weekday) must stand alone, not in a list"),
+        ("0 0 15W,20 * *", "day of month: W (nearest weekday) cannot be part of a list"),
         ("0 0 L-3 * *", "day of month: 'L-3': counting back from the last day is not supported"),
         ("*/0 * * * *", "minute: the step '0' is not a whole number above 0"),
         ("*/x * * * *", "minute: the step 'x' is not a whole number above 0"),
         ("*-5 * * * *", "minute: '*-5': * already means the whole range"),
         ("1,,2 * * * *", "minute: an entry between commas is empty"),
-        ("-5 * * * *", "minute: '-5': negative numbers do not exist here"),
-        ("R * * * *", "minute: 'r': R is random, but all nodes must compute the same; use H"),
+        ("-5 * * * *", "minute: '-5': negative numbers are not allowed"),
+        (
+            "R * * * *",
+            "minute: 'r': R (random) is not supported, because all nodes must compute the same times; use H",
+        ),
         ("5~9 * * * *", "minute: '5~9': random ranges are not allowed; use H, as in H(6-15)"),
-        ("H(0-99) * * * *", "minute: 'h(0-99)': the range of H must rise within 0-59"),
-        ("Hx * * * *", "minute: 'hx': H is written H, H/n, H(a-b) or H(a-b)/n"),
-        ("0 ? * * *", "hour: ? may stand only for the day of month or the weekday"),
+        ("H(0-99) * * * *", "minute: 'h(0-99)': the range of H must be ascending and within 0-59"),
+        ("Hx * * * *", "minute: 'hx': H must be written as H, H/n, H(a-b) or H(a-b)/n"),
+        ("0 ? * * *", "hour: ? is allowed only in the day of month and weekday fields"),
         (
             "0 0 1,? * *",
-            "day of month: '?': ? must stand alone, for the day of month or the weekday",
+            "day of month: '?': ? must be the only value in the day of month or weekday field",
         ),
         (
             "0 L * * *",
-            "hour: 'l': L may stand only for the day of month or with a weekday, as in 5L",
+            "hour: 'l': L is allowed only in the day of month field or after a weekday, as in 5L",
         ),
         ("", "is empty"),
         ("   ", "is empty"),
@@ -104,30 +110,33 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
             "* * * *",
             (
                 "has 4 fields; cron needs 5 (minute, hour, day of month, month, weekday), "
-                "or 6 with the second first"
+                "or 6 with seconds first"
             ),
         ),
         (
             "daily",
             (
                 "has 1 field; cron needs 5 (minute, hour, day of month, month, weekday), "
-                "or 6 with the second first"
+                "or 6 with seconds first"
             ),
         ),
         (
             "0 0 0 1 1 * 2027",
-            "a year field is not supported; use start_at and end_at to bound a job in time",
+            "a year field is not supported; use start_at and end_at to limit when a job runs",
         ),
-        ("@dayly", "'@dayly' is not known; did you mean @daily?"),
+        ("@dayly", "'@dayly' is not a known schedule; did you mean @daily?"),
         (
             "@xyz",
             (
-                "'@xyz' is not known; known are @hourly, @daily, @midnight, @weekly, @monthly, "
+                "'@xyz' is not a known schedule; use one of @hourly, @daily, @midnight, @weekly, @monthly, "
                 "@yearly, @annually, @every, @at, @manual"
             ),
         ),
-        ("@daily 5", "@daily stands alone; '5' after it means nothing"),
-        ("@reboot", "@reboot is an event on one machine, not a time, and is not supported"),
+        ("@daily 5", "@daily takes no argument; remove '5'"),
+        (
+            "@reboot",
+            "@reboot is not supported as a schedule; set target.on_boot (--on-boot) instead",
+        ),
         ("@every 0s", "@every: the time between runs must be from 1s to 40 years"),
         ("@every 99999d", "@every: the time between runs must be from 1s to 40 years"),
         (
@@ -148,22 +157,22 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
             "@at tomorrow",
             (
                 "@at: 'tomorrow' is not a time such as 2027-01-01T00:00:00Z, "
-                "or 2027-01-01T00:00:00 on the clock of the job's zone"
+                "or 2027-01-01T00:00:00 in the job's time zone"
             ),
         ),
         (
             "@at 2027-02-29T00:00:00Z",
             (
                 "@at: '2027-02-29T00:00:00Z' is not a time such as "
-                "2027-01-01T00:00:00Z, or 2027-01-01T00:00:00 on the clock of the job's zone"
+                "2027-01-01T00:00:00Z, or 2027-01-01T00:00:00 in the job's time zone"
             ),
         ),
         ("@at 1066-10-14T09:00:00Z", "@at: the year must be between 1971 and 2198"),
         (
             "0 0 \N{ARABIC-INDIC DIGIT THREE} * *",
-            "holds the character U+0663; only printable ASCII is allowed",
+            "contains the character U+0663; only printable ASCII is allowed",
         ),
-        ("0 0 * * *\n* * * * *", "holds the character U+000A; only printable ASCII is allowed"),
+        ("0 0 * * *\n* * * * *", "contains the character U+000A; only printable ASCII is allowed"),
         ("0," * 200 + "0 * * * *", "is 409 characters long; at most 256 are allowed"),
     ],
 )

@@ -55,7 +55,7 @@ def test_what_is_no_schedule_is_not_explained(expr):
 
 
 def test_a_job_that_runs_when_its_machine_starts_is_not_called_one_by_hand():
-    assert explain_all(["@manual"], on_boot=True) == "When its machine has started"
-    words = "At 02:30 every day; when its machine has started"
+    assert explain_all(["@manual"], on_boot=True) == "When its host boots"
+    words = "At 02:30 every day; when its host boots"
     assert explain_all(["30 2 * * *"], on_boot=True) == words
     assert explain_all(["@daily", "@hourly"]) == "At 00:00 every day; every hour at :00"

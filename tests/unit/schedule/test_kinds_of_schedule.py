@@ -69,9 +69,9 @@ def test_a_manual_job_is_never_due():
 
 def test_a_moment_without_zone_is_refused():
     naive = datetime(2026, 1, 1)  # noqa: DTZ001  # the point of the test
-    with pytest.raises(ScheduleError, match="without UTC offset"):
+    with pytest.raises(ScheduleError, match="no UTC offset"):
         next_times("* * * * *", "UTC", naive, 1)
-    with pytest.raises(ScheduleError, match="without UTC offset"):
+    with pytest.raises(ScheduleError, match="no UTC offset"):
         schedule("* * * * *").next(naive)
 
 

@@ -7,18 +7,18 @@ import pytest
 from croncord.errors import ScheduleError
 from croncord.schedule import POLICIES, check_schedule, next_times
 
-GAP = "never fires: its times always fall into the hour that clocks in Europe/Berlin skip"
-DAYS = "never fires: no date in 40 years matches both its day of month and its weekday"
+GAP = "never runs: its times always fall into the hour that clocks in Europe/Berlin skip"
+DAYS = "never runs: no date in 40 years matches both its day of month and its weekday"
 
 
 @pytest.mark.parametrize(
     ("expr", "zone", "policy", "why"),
     [
-        ("0 0 30 2 *", "UTC", "cron", "never fires: 30 February does not exist"),
-        ("0 0 30,31 2 *", "UTC", "once", "never fires: 30 February does not exist"),
-        ("0 0 31 4 *", "Europe/Berlin", "cron", "never fires: 31 April does not exist"),
-        ("0 0 31 4,6 *", "UTC", "cron", "never fires: 31 April and 31 June do not exist"),
-        ("0 0 30 2 */2", "UTC", "cron", "never fires: 30 February does not exist"),
+        ("0 0 30 2 *", "UTC", "cron", "never runs: 30 February does not exist"),
+        ("0 0 30,31 2 *", "UTC", "once", "never runs: 30 February does not exist"),
+        ("0 0 31 4 *", "Europe/Berlin", "cron", "never runs: 31 April does not exist"),
+        ("0 0 31 4,6 *", "UTC", "cron", "never runs: 31 April and 31 June do not exist"),
+        ("0 0 30 2 */2", "UTC", "cron", "never runs: 30 February does not exist"),
         ("0 0 */31 * 1#2", "UTC", "cron", DAYS),
         ("*/30 2 * 3 7L", "Europe/Berlin", "cron", GAP),
         ("30 2 * 3 7L", "Europe/Berlin", "skip", GAP),

@@ -31,7 +31,7 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
             BERLIN,
             "every",
             [
-                GAP + "that run is left out.",
+                GAP + "that run is skipped.",
                 TWICE + "this job runs both times (CEST, then CET).",
             ],
         ),
@@ -40,7 +40,7 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
             BERLIN,
             "cron",
             [
-                QUARTERS_GAP + "these 4 runs are left out.",
+                QUARTERS_GAP + "these 4 runs are skipped.",
                 QUARTERS_TWICE + "each of these 4 runs starts both times (CEST, then CET).",
             ],
         ),
@@ -49,7 +49,7 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
             BERLIN,
             "once",
             [
-                QUARTERS_GAP + "one run at 03:00 stands for these 4.",
+                QUARTERS_GAP + "one run at 03:00 replaces these 4.",
                 QUARTERS_TWICE + "each of these 4 runs starts once, the first time (CEST).",
             ],
         ),
@@ -68,7 +68,7 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
             "0 * * * *",
             "Australia/Lord_Howe",
             "cron",
-            ["Sun 3 Oct 2027: 02:00 does not exist in Australia/Lord_Howe: that run is left out."],
+            ["Sun 3 Oct 2027: 02:00 does not exist in Australia/Lord_Howe: that run is skipped."],
         ),
         (
             "15 30 2 28 3 *",
@@ -94,7 +94,7 @@ def test_only_changes_within_the_asked_days_are_told():
 def test_a_skipped_day_is_told_with_its_date():
     before = datetime(2011, 12, 1, tzinfo=UTC)
     assert clock_change_notes("0 6,18 * * *", "Pacific/Apia", before, until_days=60) == [
-        "Fri 30 Dec 2011: 06:00 to 18:00 do not exist in Pacific/Apia: these 2 runs are left out."
+        "Fri 30 Dec 2011: 06:00 to 18:00 do not exist in Pacific/Apia: these 2 runs are skipped."
     ]
 
 
@@ -111,7 +111,7 @@ BOTH = (
     "Runs on days that match both the day of month and the weekday, because the {} field "
     "begins with *."
 )
-UNEVEN = "{} in the {} field is not even: counting starts again {}."
+UNEVEN = "{} in the {} field gives uneven intervals: counting restarts {}."
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ UNEVEN = "{} in the {} field is not even: counting starts again {}."
         ),
         (
             "0 0 31 * *",
-            ["Months without a 31st are left out; L is the last day of every month."],
+            ["Months without a 31st are skipped; L is the last day of every month."],
         ),
         ("0 0 31 1,3,5 *", []),
         ("0 0 31 * 1", [EITHER]),
@@ -152,10 +152,10 @@ UNEVEN = "{} in the {} field is not even: counting starts again {}."
         ("0 0 31W * *", []),
         (
             "* * * * * *",
-            ["Runs 60 times in a minute; each run is recorded and its output kept."],
+            ["Runs 60 times per minute; each run is recorded and its logs are stored."],
         ),
         ("0,30 * * * * *", []),
-        ("@every 5s", ["Runs every 5 seconds; each run is recorded and its output kept."]),
+        ("@every 5s", ["Runs every 5 seconds; each run is recorded and its logs are stored."]),
         ("@every 1m", []),
         ("@manual", []),
         ("@at 2027-01-01T00:00:00Z", []),
@@ -167,8 +167,8 @@ UNEVEN = "{} in the {} field is not even: counting starts again {}."
             "H H * * *",
             [
                 (
-                    "H stands for a number drawn for each job when it is created: its own times "
-                    "will differ from these, and come as often."
+                    "H is a number chosen when the job is created, so the job's actual times "
+                    "will differ from these. It will run just as often."
                 )
             ],
         ),

@@ -86,7 +86,7 @@ def test_the_maximum_holds_over_an_outage_of_many_rounds():
 
 
 DAY = timedelta(days=1)
-LEFT_OUT = "older ones, from 2026-11-24 12:00:05 UTC on, have no row"
+LEFT_OUT = "earlier missed runs, from 2026-11-24 12:00:05 UTC on, were not recorded"
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_after_months_off_only_the_newest_ticks_have_rows(fields, rows, launched
     told = [run for run in (*cluster.rows, *cluster.open_runs()) if run.nominal_time < late]
     assert len(told) == rows
     assert len([run for run in told if run.trigger is Trigger.CATCH_UP]) == launched
-    left_out = [run.detail for run in told if "have no row" in run.detail]
+    left_out = [run.detail for run in told if "were not recorded" in run.detail]
     assert left_out == ([] if rows == 100 else [LEFT_OUT])
 
 
@@ -210,7 +210,7 @@ def test_ticks_of_a_time_that_never_was_say_that_the_clock_was_set():
     assert {(row.reason, row.detail) for row in missed} == {
         (
             "late",
-            "the clock was set forward over it, from 2026-11-24 12:00:30 to 2026-11-24 12:10:30 UTC",
+            "the clock jumped past the scheduled time, from 2026-11-24 12:00:30 to 2026-11-24 12:10:30 UTC",
         )
     }
 

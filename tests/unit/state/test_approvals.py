@@ -44,7 +44,7 @@ def test_it_starts_when_somebody_else_approves_it():
     assert say(cluster, run, "user:ada").refusal.code == "forbidden"
     assert say(cluster, run).value.approval.by == "user:bob"
     assert say(cluster, run, "user:eve").value.approval.by == "user:bob"
-    assert say(cluster, run, yes=False).refusal.message == "the run was approved already"
+    assert say(cluster, run, yes=False).refusal.message == "the run was already approved"
     cluster.decide()
     (run,) = cluster.open_runs()
     assert run.node
@@ -58,7 +58,7 @@ def test_it_is_skipped_when_somebody_refuses_it():
     assert (said.value.state, said.value.reason) == (RunState.SKIPPED, Reason.REFUSED)
     assert (said.value.detail, said.value.ended_by) == ("not today", "user:bob")
     assert say(cluster, run, yes=False).value == said.value
-    assert say(cluster, run).refusal.message == "the run was refused already"
+    assert say(cluster, run).refusal.message == "the run was already rejected"
 
 
 def test_it_is_skipped_after_a_day():
@@ -75,7 +75,7 @@ def test_it_can_be_killed_while_it_waits():
     cluster, run = waiting()
     cluster.do(RequestKill(at=cluster.now, run_id=run.id))
     assert [row.state for row in cluster.rows] == [RunState.KILLED]
-    assert say(cluster, run).refusal.message == "the run was killed already"
+    assert say(cluster, run).refusal.message == "the run was already killed"
 
 
 def test_no_leader_can_give_it_to_a_node_before():
@@ -151,7 +151,7 @@ def test_the_channels_of_the_job_are_told_once(muted):
         (notice,) = notices
         assert (notice.kind, notice.run_id) == ("approval", run.id)
         assert notice.detail == (
-            "user:ada asked for it with CUSTOMER=4711; it waits until 2026-11-25 12:00 UTC."
+            "user:ada requested this run with CUSTOMER=4711. The request expires at 2026-11-25 12:00 UTC."
         )
 
 

@@ -139,7 +139,7 @@ ACCESS = [
         a.AdmitUser(at=NOON, name="zoe", account=ACCOUNT, role="viewer"),
         "user.admit",
         "user:zoe",
-        "vouched for by https://sso.example; role viewer",
+        "identity provider https://sso.example; role viewer",
     ),
     (
         a.ChangePassword(at=NOON, name="eve", known=user().password, password=SECRET),
@@ -178,7 +178,7 @@ ACCESS = [
         c.SetLogLevel(at=NOON, name="n1", level=""),
         "node.log_level",
         "node:n1",
-        "as in its settings",
+        "reset to the configured log level",
     ),
     (c.SetLabelLimits(at=NOON, limits={"gpu=a": 2}), "cluster.label-limits", "cluster", "gpu=a 2"),
     (c.PutCalendar(at=NOON, calendar=CalendarSpec(name="h")), "calendar.put", "calendar:h", ""),
@@ -204,7 +204,7 @@ ACCESS = [
         ),
         "node.invite",
         "join-token:j1",
-        "1 times, as auto",
+        "uses 1; role auto",
     ),
     (
         c.AdmitNode(
@@ -243,8 +243,8 @@ def test_who_was_refused_the_name_of_somebody_else_is_in_the_trail():
     cluster = Cluster()
     tell(cluster, a.PutUser(at=NOON, user=user()))
     entry = tell(cluster, a.AdmitUser(at=NOON, name="eve", account=ACCOUNT, role="admin"))
-    assert (entry.subject, entry.detail) == ("user:eve", "vouched for by https://sso.example")
-    assert entry.outcome == "the name 'eve' is somebody else's here"
+    assert (entry.subject, entry.detail) == ("user:eve", "identity provider https://sso.example")
+    assert entry.outcome == "the user name 'eve' belongs to another account"
 
 
 def test_what_the_machinery_decides_has_no_entry():

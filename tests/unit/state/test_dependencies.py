@@ -208,6 +208,6 @@ def test_a_job_that_others_run_after_keeps_its_name_and_stays():
     cluster, _ = chain()
     deleted = cluster.do(DeleteJob(at=cluster.now, job_id="id-first")).refusal
     assert deleted.code == "conflict"
-    assert "second runs after 'first'" in deleted.message
+    assert "second depends on 'first'" in deleted.message
     cluster.add_job("second", "@manual")
     assert cluster.do(DeleteJob(at=cluster.now, job_id="id-first")).refusal is None

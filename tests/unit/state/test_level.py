@@ -251,7 +251,7 @@ def test_a_journal_says_its_level_at_once_and_is_left_alone_by_who_does_not_know
     journal.close()
     assert format_of(tmp_path) == b"croncord-journal-2, level 2"
     monkeypatch.setattr(journals, "LEVEL", 1)
-    with pytest.raises(StoreError, match="cluster at level 2; this release of CronCord knows"):
+    with pytest.raises(StoreError, match="cluster at feature level 2, but this release"):
         LmdbJournal(tmp_path)
     monkeypatch.undo()
     journal = LmdbJournal(tmp_path)
@@ -270,7 +270,7 @@ def test_a_node_that_does_not_know_the_clusters_level_ends_when_it_meets_it(monk
     ada.knows(cyd)
     ada.transport.level = LEVEL + 1
     monkeypatch.setattr(transports, "LEVEL", LEVEL)
-    with pytest.raises(Halted, match=f"The cluster is at level {LEVEL + 1}"):
+    with pytest.raises(Halted, match=f"The cluster is at feature level {LEVEL + 1}"):
         turn_until(lambda: cyd.connected, cyd, ada)
     for end in (ada, bob, cyd):
         end.transport.destroy()

@@ -202,12 +202,12 @@ def test_who_has_a_notice_and_who_refused_it_is_remembered():
     cluster = cluster_with()
     ends(cluster, cluster.add_job("job", "@manual"), "failed")
     later = {"error": "450", "reached": True, "left": ("ada@example.com",)}
-    record(cluster, waiting(cluster)[0], **later, refused="not taken for gone@example.com: 550")
+    record(cluster, waiting(cluster)[0], **later, refused="rejected for gone@example.com: 550")
     (left,) = waiting(cluster)
     assert left.left == ("ada@example.com",)
     record(cluster, left)
     (done,) = cluster.state.delivered.values()
-    assert (done.state, done.detail) == ("delivered", "not taken for gone@example.com: 550")
+    assert (done.state, done.detail) == ("delivered", "rejected for gone@example.com: 550")
 
 
 def test_after_a_day_it_is_given_up_and_said_so():
@@ -217,7 +217,7 @@ def test_after_a_day_it_is_given_up_and_said_so():
     for _ in range(TRIES_MIN):
         record(cluster, waiting(cluster)[0], error="nobody there")
     (done,) = cluster.state.delivered.values()
-    assert (done.state, done.detail) == ("dropped", "nobody took it for 24 hours")
+    assert (done.state, done.detail) == ("dropped", "delivery kept failing for 24 hours")
 
 
 def test_too_many_push_out_the_oldest_and_it_is_said(monkeypatch):
@@ -230,7 +230,7 @@ def test_too_many_push_out_the_oldest_and_it_is_said(monkeypatch):
     dropped = list(cluster.state.delivered.values())
     assert [d.notice.run_id for d in dropped] == [run.id for run in runs[1:3]]
     assert {(d.state, d.detail) for d in dropped} == {
-        ("dropped", "more than 3 notices were waiting")
+        ("dropped", "more than 3 notifications were queued")
     }
 
 
@@ -309,7 +309,7 @@ def test_a_cluster_that_begins_with_a_backup_tells_no_old_news_and_silence_count
     (dropped,) = cluster.state.delivered.values()
     assert (dropped.state, dropped.detail) == (
         "dropped",
-        "the cluster began anew with a backup",
+        "the cluster was restored from a backup",
     )
     cluster.now = at(7260)
     cluster.do(RaiseAlarms(at=cluster.now, term=cluster.term, late=(job.id,)))

@@ -75,7 +75,10 @@ def test_a_node_that_began_with_a_snapshot_names_the_same_run_as_the_others():
     decided = decided_for(job, "n1")
     for state in (cluster.state, copy):
         apply(state, decided)
-        assert state.open_runs[run_id(job.id, job.next_due)].detail == f"run {first.id} was in hand"
+        assert (
+            state.open_runs[run_id(job.id, job.next_due)].detail
+            == f"run {first.id} was still active"
+        )
     assert copy.digest() == cluster.state.digest()
 
 
@@ -88,7 +91,7 @@ def test_a_tick_decided_for_a_node_waits_when_another_run_turns_out_to_be_in_han
     cluster.do(decided_for(job, "n3"))
     waits = cluster.state.open_runs[run_id(job.id, tick)]
     assert (waits.node, waits.fence, waits.reason) == (None, 0, None)
-    assert waits.detail == f"run {by_hand.id} was in hand"
+    assert waits.detail == f"run {by_hand.id} was still active"
     cluster.now = tick
     cluster.finish(*cluster.claim_all())
     cluster.decide()

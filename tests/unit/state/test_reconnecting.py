@@ -42,8 +42,8 @@ def test_the_run_is_running_again_and_ends_with_its_true_result():
     row = cluster.state.run(run.id)
     assert (row.state, row.attempt) == (RunState.SUCCEEDED, 1)
     told = " ".join(each.text for each in explain_run(row, None))
-    assert "given up as lost" in told
-    assert "was back" in told
+    assert "marked as lost" in told
+    assert "reconnected" in told
 
 
 def test_it_can_be_killed():

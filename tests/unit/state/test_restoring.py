@@ -55,7 +55,7 @@ def test_ticks_between_backup_and_restore_are_skipped_with_a_reason_and_the_next
     assert told(rows) == [(f"12:0{n}", "skipped", "restored") for n in range(1, 5)]
     assert state.jobs[job.id].next_due == at(300)
     assert restoring.ticks == 4
-    assert "the old cluster may have launched it" in rows[0].detail
+    assert "the old cluster may have run it" in rows[0].detail
     assert [row.id for row in state.recent[job.id]] == [row.id for row in rows]
 
 
