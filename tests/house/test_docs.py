@@ -9,6 +9,7 @@ from pathlib import Path
 import access_table
 import pytest
 from command_lines import commands_in, is_refused
+from releases import releases
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
@@ -18,11 +19,14 @@ PAGES = [
     *sorted(DOCS.glob("*.md")),
     ROOT / "deploy" / "ansible" / "README.md",
 ]
+MOVED = {"moving.md", "pipelines.md", "settings.md"}
+"""Pages that only point to their successors."""
+PRINTED = re.compile(r"docs/[\w-]+\.md(?:#[\w-]+)?")
 LINK = re.compile(r"\[([^\]\n]*)\]\(([^)\s]+)\)")
 ROWS = [
     line
     for line in (DOCS / "semantics.md").read_text().splitlines()
-    if line.startswith("| ") and not line.startswith("| when…")
+    if line.startswith("| ") and not line.startswith("| Situation")
 ]
 
 
@@ -42,9 +46,15 @@ def name_of(page):
 
 @cache
 def anchors(page):
-    """Return what can be linked to in a page, as GitHub names headings."""
-    heads = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", head.lower()).replace(" ", "-") for head in heads}
+    """Return a page's anchors: explicit ones, and its headings as GitHub names them."""
+    text = re.sub(r"^ *```.*?^ *```$", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
+    heads = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
+    named = {re.sub(r"[^\w\- ]", "", head.lower()).replace(" ", "-") for head in heads}
+    return named | set(re.findall(r'<a id="([^"]+)"></a>', text))
+
+
+def exists(page, anchor):
+    return page.exists() and (not anchor or anchor in anchors(page))
 
 
 def test_the_page_of_the_api_is_as_its_script_makes_it():
@@ -55,12 +65,12 @@ def test_the_page_of_the_api_is_as_its_script_makes_it():
 
 
 def test_who_may_do_what_is_told_as_it_is_tested():
-    assert access_table.table() in (DOCS / "security.md").read_text(), (
+    assert access_table.table() in (DOCS / "access-control.md").read_text(), (
         "run python tests/support/access_table.py"
     )
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
+@pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md"], ids=name_of)
 def test_every_link_leads_somewhere(page):
     broken = []
     for _, target in LINK.findall(page.read_text()):
@@ -68,9 +78,29 @@ def test_every_link_leads_somewhere(page):
             continue
         path, _, anchor = target.partition("#")
         found = (page.parent / path).resolve() if path else page
-        if not found.exists() or (anchor and anchor not in anchors(found)):
+        if not exists(found, anchor):
             broken.append(target)
     assert broken == []
+
+
+def test_documentation_paths_that_any_release_prints_exist():
+    printed = {
+        link
+        for top in (ROOT, *(release.source for release in releases()))
+        for path in (*top.glob("croncord/**/*"), *top.glob("deploy/**/*"))
+        if path.is_file() and path.suffix != ".pyc"
+        for link in PRINTED.findall(path.read_text(errors="replace"))
+    }
+    assert "docs/operations.md#upgrade" in printed
+    parts = (link.partition("#") for link in printed)
+    assert [(path, anchor) for path, _, anchor in parts if not exists(ROOT / path, anchor)] == []
+
+
+def test_pages_and_anchors_of_the_last_release_still_exist():
+    source = releases()[-1].source
+    pages = [source / "README.md", *source.glob("docs/*.md"), *source.glob("deploy/*/README.md")]
+    old = [(page.relative_to(source), anchor) for page in pages for anchor in anchors(page)]
+    assert [f"{path}#{anchor}" for path, anchor in old if not exists(ROOT / path, anchor)] == []
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.split("|")[1].strip()[:60])
@@ -110,9 +140,9 @@ def test_modules_that_are_named_exist(page):
     assert {name for name in named if not any(m.endswith(f"/{name}") for m in modules)} == set()
 
 
-@pytest.mark.parametrize("page", sorted(DOCS.glob("*.md")), ids=name_of)
-def test_the_readme_leads_to_every_page(page):
-    assert f"docs/{page.name}" in (ROOT / "README.md").read_text()
+def test_the_readme_leads_to_every_page():
+    readme = (ROOT / "README.md").read_text()
+    assert {page.name for page in DOCS.glob("*.md") if f"docs/{page.name}" not in readme} == MOVED
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name_of)

@@ -1,6 +1,7 @@
 """The README and the manual: what they name exists, and what exists is named."""
 
 import re
+import textwrap
 import tomllib
 from pathlib import Path
 
@@ -13,8 +14,22 @@ from croncord.domain.model import JobSpec
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 JOBS = (ROOT / "docs" / "jobs.md").read_text()
-SETTINGS = (ROOT / "docs" / "settings.md").read_text()
+SETTINGS = (ROOT / "docs" / "configuration.md").read_text()
 SECURITY = (ROOT / "docs" / "security.md").read_text()
+SSO = (ROOT / "docs" / "sso.md").read_text()
+
+
+def toml_blocks(text):
+    blocks = re.findall(r"^ *```toml\n(.*?)^ *```$", text, re.DOTALL | re.MULTILINE)
+    return [textwrap.dedent(block) for block in blocks]
+
+
+JOB_FILES = [
+    pytest.param(block, id=f"{page.name}-{number}")
+    for page in sorted((ROOT / "docs").glob("*.md"))
+    for number, block in enumerate(toml_blocks(page.read_text()), 1)
+    if tomllib.loads(block).keys() - set(Settings.__struct_fields__)
+]
 
 
 @pytest.mark.parametrize("setting", Settings.__struct_fields__)
@@ -24,8 +39,8 @@ def test_every_setting_has_its_row(setting):
 
 def test_every_setting_that_is_shown_exists():
     shown = set(re.findall(r"^\| `(\w+)`", SETTINGS, re.MULTILINE))
-    for page in (SETTINGS, SECURITY):
-        for block in re.findall(r"```(?:toml)?\n((?:#.*\n)*\w+ = .*?)```", page, re.DOTALL):
+    for page in (SETTINGS, SECURITY, SSO):
+        for block in re.findall(r"```(?:toml)?\n((?: *#.*\n)* *\w+ = .*?)```", page, re.DOTALL):
             shown.update(tomllib.loads(block))
     assert shown >= {"name", "http", "tls_key", "oidc_group"}
     assert shown - set(Settings.__struct_fields__) == set()
@@ -36,11 +51,11 @@ def test_every_field_of_a_job_is_explained(field):
     assert re.search(rf"`{field}[`.]", JOBS)
 
 
-def test_the_job_files_that_are_shown_can_be_applied(tmp_path):
-    for number, shown in enumerate(re.findall(r"```toml\n(.*?)```", JOBS, re.DOTALL)):
-        (tmp_path / f"{number}.toml").write_text(shown)
+@pytest.mark.parametrize("shown", JOB_FILES)
+def test_every_job_file_in_the_manual_is_valid(shown, tmp_path):
+    (tmp_path / "jobs.toml").write_text(shown)
     names = [spec.name for spec in read_jobs(tmp_path).jobs]
-    assert {*names} == {"nightly-report", "archive-report", "export", "archive", "restore", "index"}
+    assert names == [job["name"] for job in tomllib.loads(shown)["jobs"]]
 
 
 @pytest.mark.parametrize("page", ["README.md", "CONTRIBUTING.md"])
