@@ -34,5 +34,5 @@ async def test_a_file_is_read_in_a_process_of_its_own():
     ],
 )
 async def test_an_endless_series_is_given_up(rule):
-    with pytest.raises(Invalid, match="line 2: the rule of this event takes too long"):
+    with pytest.raises(Invalid, match="line 2: the recurrence rule of this event takes too long"):
         await CalendarReader().periods(HOLIDAY.format(f"RRULE:{rule}\n").encode(), "UTC", NOW)

@@ -51,7 +51,9 @@ def test_an_address_that_this_machine_has_no_more_is_replaced_by_one_that_others
 def test_another_name_than_that_of_the_data_directory_is_refused_with_both(tmp_path):
     known = KnownPlace(NodeIdentity(name="n1"))
     flags = {"name": "n2", "data_dir": tmp_path}
-    with pytest.raises(ConfigError, match=f"name is 'n2', but {tmp_path} belongs to the node 'n1'"):
+    with pytest.raises(
+        ConfigError, match=f"name is 'n2', but the data directory {tmp_path} belongs to node 'n1'"
+    ):
         load_settings(flags, {}, None, place_of=lambda _: known)
 
 
@@ -68,35 +70,35 @@ def test_a_node_finds_its_own_addresses_among_the_peers(tmp_path):
         ({"http": "localhost"}, ["http", "HOST:PORT"]),
         ({"http": "127.0.0.1:0"}, ["http"]),
         ({"http": "127.0.0.1:1", "raft": "127.0.0.1:1"}, ["http and raft"]),
-        ({"http": "0.0.0.0:8470"}, ["http is 0.0.0.0:8470", "secret"]),
+        ({"http": "0.0.0.0:8470"}, ["http listens on 0.0.0.0:8470", "secret"]),
         ({"name": "n1", "peer": PEERS}, ["peers", "secret"]),
         ({"name": "n9", "peer": PEERS, "secret_file": "s"}, ["n9", "n1, n2"]),
-        ({"name": "a/b"}, ["name", "a/b", "of a node"]),
+        ({"name": "a/b"}, ["name", "a/b", "not a valid node name"]),
         ({"name": "n1", "peer": ["n1=x"]}, ["NAME=RAFT_ADDR,HTTP_URL"]),
-        ({"name": "n1", "peer": [PEERS[0], PEERS[0]]}, ["twice"]),
+        ({"name": "n1", "peer": [PEERS[0], PEERS[0]]}, ["duplicate"]),
         ({"label": ["gpu"]}, ["label", "KEY=VALUE"]),
         ({"trusted_proxies": ["lb.example"]}, ["trusted_proxies", "lb.example"]),
         ({"trusted_proxies": ["10.0.0.1/8"]}, ["trusted_proxies", "host bits"]),
-        ({"public_url": "cron.example"}, ["public_url", "no web address"]),
+        ({"public_url": "cron.example"}, ["public_url", "not a valid http or https URL"]),
         ({"max_runs": -1}, ["max_runs", "-1"]),
         ({"log_level": "loud"}, ["log_level"]),
-        ({"join": ["n1:8470"]}, ["join", "'n1:8470'", "web address"]),
+        ({"join": ["n1:8470"]}, ["join", "'n1:8470'", "not an HTTP or HTTPS URL"]),
         (
             {"name": "n1", "peer": PEERS, "secret_file": "s", "join": ["http://x"]},
             ["join and peer"],
         ),
-        ({"tls_cert": "c"}, ["tls_cert is given, and tls_key and tls_ca are not"]),
-        ({"tls_key": "k", "tls_ca": "a"}, ["tls_key is given, and tls_cert is not"]),
-        ({"tls_mode": "allow"}, ["tls_mode is allow", "no certificate"]),
+        ({"tls_cert": "c"}, ["tls_cert is set, but tls_key and tls_ca are not"]),
+        ({"tls_key": "k", "tls_ca": "a"}, ["tls_key is set, but tls_cert is not"]),
+        ({"tls_mode": "allow"}, ["tls_mode is allow", "no TLS certificate"]),
         ({"tls_mode": "maybe"}, ["tls_mode"]),
         ({"advertise_http": "n1.example.com"}, ["advertise_http", "n1.example.com"]),
         (
             {"oidc_group": ["ops=admin"]},
-            ["oidc_group is given, and oidc_client_id and oidc_issuer"],
+            ["oidc_group is set, but oidc_client_id and oidc_issuer"],
         ),
-        (OIDC | {"oidc_issuer": "http://sso.example"}, ["oidc_issuer", "no https address"]),
-        (OIDC | {"oidc_issuer": "https://["}, ["oidc_issuer", "no https address"]),
-        (OIDC | {"oidc_group": []}, ["nobody who comes from there may do anything"]),
+        (OIDC | {"oidc_issuer": "http://sso.example"}, ["oidc_issuer", "not an HTTPS URL"]),
+        (OIDC | {"oidc_issuer": "https://["}, ["oidc_issuer", "not an HTTPS URL"]),
+        (OIDC | {"oidc_group": []}, ["no role is configured for single sign-on users"]),
         (OIDC | {"oidc_group": ["ops"]}, ["'ops' is not GROUP=ROLE"]),
         (OIDC | {"oidc_default_role": "god"}, ["oidc_default_role"]),
     ],
@@ -113,13 +115,13 @@ def test_a_node_that_was_in_a_cluster_is_told_to_take_its_old_secret(tmp_path):
     joins = alone | {"join": ["http://127.0.0.1:8470"]}
     with pytest.raises(ConfigError) as caught:
         load(alone)
-    assert "Make one" in caught.value.hint
+    assert "Create one" in caught.value.hint
     assert load(joins).secret_file is None
     (tmp_path / "raft/journal").mkdir(parents=True)
     for flags in (alone, joins):
         with pytest.raises(ConfigError) as caught:
             load(flags)
-        assert caught.value.hint == "Start this node with the --secret-file that it had before."
+        assert caught.value.hint == "Start this node with the same --secret-file as before."
     (tmp_path / "removed.json").touch()
     load(joins)  # the start says that it was removed
 
@@ -143,9 +145,12 @@ def test_a_file_of_settings_is_read_as_people_write_it(tmp_path, saved, setting,
 @pytest.mark.parametrize(
     ("saved", "said"),
     [
-        ("# für alle\n".encode("latin1"), r"croncord.toml: line 1 is not UTF-8, but probably"),
+        (
+            "# für alle\n".encode("latin1"),
+            r"croncord.toml: line 1 is not valid UTF-8 (it looks like",
+        ),
         (b'log_level = "INFO"', "log_level: 'INFO' is not one of debug, info, warning, error"),
-        (b'http = "http://127.0.0.1:8000/"', "http: 'http://127.0.0.1:8000/' is a web address"),
+        (b'http = "http://127.0.0.1:8000/"', "http: 'http://127.0.0.1:8000/' is a URL"),
         (b"x = " + b"[" * 100_000, "croncord.toml is nested too deeply"),
     ],
 )
@@ -187,7 +192,11 @@ def test_an_unknown_key_in_the_file_is_refused_with_the_list_of_known_ones(tmp_p
 
 @pytest.mark.parametrize(
     ("content", "mode", "word"),
-    [(None, 0o600, "No such file"), ("short", 0o600, "5 characters"), ("x" * 32, 0o644, "others")],
+    [
+        (None, 0o600, "No such file"),
+        ("short", 0o600, "5 characters"),
+        ("x" * 32, 0o644, "other users"),
+    ],
 )
 def test_a_secret_must_exist_be_long_and_be_private(tmp_path: Path, content, mode, word):
     path = tmp_path / "secret"

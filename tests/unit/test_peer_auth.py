@@ -73,7 +73,7 @@ def test_anything_else_is_refused(verifier, headers):
 
 def test_a_call_that_was_seen_is_refused_the_second_time(verifier):
     verifier.check(*CALL, signed(), now_ms=NOW)
-    with pytest.raises(Unauthenticated, match="before"):
+    with pytest.raises(Unauthenticated, match="replay"):
         verifier.check(*CALL, signed(), now_ms=NOW)
 
 

@@ -20,9 +20,9 @@ KEY = ConnectionKey("n1", 8470, False, True, None, None, None)
             "No route to host",
         ),
         (OSError(-3, "Temporary failure in name resolution"), "Temporary failure in name"),
-        (TimeoutError(), "it took too long"),
-        (ssl.SSLError(1, "[SSL] wrong version number"), "no TLS connection came about: "),
-        (UnicodeDecodeError("ascii", b"\xff", 0, 1, "ordinal not in range"), "it is not text"),
+        (TimeoutError(), "timed out"),
+        (ssl.SSLError(1, "[SSL] wrong version number"), "TLS handshake failed: "),
+        (UnicodeDecodeError("ascii", b"\xff", 0, 1, "ordinal not in range"), "not a text file"),
         (ValueError("line 3 has no value"), "line 3 has no value"),
     ],
 )
@@ -33,9 +33,9 @@ def test_a_cause_is_told_in_words(error, said):
 @pytest.mark.parametrize(
     ("number", "advice"),
     [
-        (errno.EADDRINUSE, "--http another"),
-        (errno.EACCES, "root's"),
-        (errno.EADDRNOTAVAIL, "an address of this machine"),
+        (errno.EADDRINUSE, "change --http"),
+        (errno.EACCES, "require root"),
+        (errno.EADDRNOTAVAIL, "an IP address of this host"),
     ],
 )
 def test_who_cannot_have_an_address_hears_what_to_do(number, advice):

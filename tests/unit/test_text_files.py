@@ -33,13 +33,25 @@ def test_a_text_says_the_same_however_it_was_saved(saved, tmp_path, monkeypatch)
 @pytest.mark.parametrize(
     ("data", "message", "remedy"),
     [
-        (b"a\nK\xf6ln\n", "x: line 2 is not UTF-8, but probably Windows-1252", "-f windows-1252"),
-        ("a\n–\n".encode("cp1252"), "x: line 2 is not UTF-8, but probably Win", "-f windows-1252"),
-        ("ö\r\n".encode() + b"\xf6", "x: line 2 is not UTF-8, though the rest is", "anew"),
-        ("a=1\n".encode("utf-16-le"), "x: line 1 is not UTF-8, but probably UTF-16", "-f utf-16le"),
-        ("a\nb".encode("utf-16")[:-1], "x: line 2 is not UTF-16, though", "again, as UTF-8"),
-        (b"\x1f\x8b\x08\x00\x00\x00", "x: line 1 holds characters that no text", "unpacked"),
-        (b"a\rb\0", "x: line 2 holds characters that no text has", "right file"),
+        (
+            b"a\nK\xf6ln\n",
+            "x: line 2 is not valid UTF-8 (it looks like Windows-1252",
+            "-f windows-1252",
+        ),
+        (
+            "a\n–\n".encode("cp1252"),
+            "x: line 2 is not valid UTF-8 (it looks like Win",
+            "-f windows-1252",
+        ),
+        ("ö\r\n".encode() + b"\xf6", "x: line 2 is not valid UTF-8, although the rest", "Retype"),
+        (
+            "a=1\n".encode("utf-16-le"),
+            "x: line 1 is not valid UTF-8 (it looks like UTF-16",
+            "-f utf-16le",
+        ),
+        ("a\nb".encode("utf-16")[:-1], "x: line 2 is not valid UTF-16, although", "again as UTF-8"),
+        (b"\x1f\x8b\x08\x00\x00\x00", "x: line 1 contains binary data", "not compressed"),
+        (b"a\rb\0", "x: line 2 contains binary data", "right file"),
     ],
 )
 def test_what_may_mean_several_things_is_refused_with_line_cause_and_remedy(data, message, remedy):
@@ -52,5 +64,5 @@ def test_what_may_mean_several_things_is_refused_with_line_cause_and_remedy(data
 def test_a_file_that_is_missing_or_endless_is_refused_by_name(tmp_path):
     with pytest.raises(Invalid, match="none: cannot be read: No such file"):
         read_bytes(tmp_path / "none")
-    with pytest.raises(Invalid, match="/dev/zero: is larger than 1,000 bytes"):
+    with pytest.raises(Invalid, match="/dev/zero: is larger than the limit of 1,000 bytes"):
         read_text("/dev/zero", at_most=1000)

@@ -39,7 +39,7 @@ def test_durations_are_read_as_people_write_them(text, short, seconds):
     "text", ["", "soon", "-5", "1.5h", "1h30", "30m1h", "5m5m", "m5", "5 1", "٣m", "9" * 13]
 )
 def test_a_duration_that_may_mean_something_else_is_refused(text):
-    with pytest.raises(ValueError, match="is not a duration such as"):
+    with pytest.raises(ValueError, match="is not a valid duration"):
         seconds_in(text)
 
 
@@ -63,7 +63,11 @@ def test_labels_are_read_as_lists_show_them(text, labels):
 
 @pytest.mark.parametrize(
     ("text", "said"),
-    [("gpu", "'gpu' is not KEY=VALUE"), ("=x", "'=x' is not"), ("a=1 a=2", "'a' stands twice")],
+    [
+        ("gpu", "'gpu' is not in KEY=VALUE format"),
+        ("=x", "'=x' is not"),
+        ("a=1 a=2", "'a' is specified twice"),
+    ],
 )
 def test_what_is_no_label_is_refused(text, said):
     with pytest.raises(ValueError, match=said):

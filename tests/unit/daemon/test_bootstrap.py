@@ -110,7 +110,7 @@ def test_an_admin_token_that_a_power_cut_emptied_is_made_anew(tmp_path):
 def test_two_nodes_cannot_share_a_data_directory(tmp_path):
     with prepare_data_dir(tmp_path / "data"):
         assert stat.S_IMODE((tmp_path / "data").stat().st_mode) == 0o700
-        with pytest.raises(ConfigError, match="another node"):
+        with pytest.raises(ConfigError, match="another running node"):
             prepare_data_dir(tmp_path / "data")
     prepare_data_dir(tmp_path / "data").close()
 

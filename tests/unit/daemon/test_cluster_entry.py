@@ -61,7 +61,7 @@ async def test_a_machine_with_a_cluster_of_its_own_is_told_that_it_joins_no_othe
     (tmp_path / "raft/journal").mkdir(parents=True)
     place = await place_of(tmp_path, join=("http://127.0.0.1:1",))
     assert place.members == {"n9": "10.0.0.9:8471"}
-    assert f"a cluster of its own in {tmp_path}" in caplog.text
+    assert f"already has its own cluster in {tmp_path}" in caplog.text
 
 
 async def test_a_machine_with_a_cluster_of_its_own_does_not_join_another_that_answers(tmp_path):
@@ -69,10 +69,10 @@ async def test_a_machine_with_a_cluster_of_its_own_does_not_join_another_that_an
     DataDir(tmp_path).keep_record(ClusterRecord(cluster_id="c9"))
     other = await PeerServer(None, status=lambda: PeerStatus(name="n1", cluster_id="c1")).start()
     try:
-        for secret, cluster in ((SECRET, "the cluster c1"), (b"x" * 32, "another secret")):
+        for secret, cluster in ((SECRET, "cluster c1"), (b"x" * 32, "a different secret")):
             DataDir(tmp_path).keep_secret(secret)
             with pytest.raises(
-                ConfigError, match=f"{cluster}, but {tmp_path} holds the cluster c9"
+                ConfigError, match=f"{cluster}, but {tmp_path} belongs to cluster c9"
             ):
                 await place_of(tmp_path, join=(other.url,))
     finally:
@@ -145,12 +145,12 @@ async def test_the_token_may_stand_in_a_file(tmp_path, office, door):
 @pytest.mark.parametrize(
     ("fields", "told", "words"),
     [
-        ({}, {"http": "127.0.0.1:8470"}, "cannot be reached from n1"),
+        ({}, {"http": "127.0.0.1:8470"}, "is not reachable from n1"),
         ({}, {"raft": "0.0.0.0:8471"}, "--advertise-raft"),
-        ({}, {"join_token": ""}, "neither a join token nor the cluster secret"),
+        ({}, {"join_token": ""}, "without a join token or the cluster secret"),
         ({}, {"join_token": "join_00.AAAA"}, "incomplete"),
-        ({}, {"join_token": "join_00." + "A" * 43}, "is not known here"),
-        ({}, {"raft": "that of n2"}, "n2 has the address .* already"),
+        ({}, {"join_token": "join_00." + "A" * 43}, "unknown join token"),
+        ({}, {"raft": "that of n2"}, "the Raft address .* is already used by n2"),
         ({"expires_seconds": 1}, {}, "expired on"),
     ],
 )
@@ -216,7 +216,7 @@ async def test_a_name_in_use_is_asked_for_again_for_a_while_and_then_refused(
 ):
     wanted = settings(tmp_path, door, name="n2", join_token=await token(office))
     clock = Hasty()
-    with pytest.raises(ConfigError, match="'n2' is a member and answers"):
+    with pytest.raises(ConfigError, match="'n2' is already in the cluster and is running"):
         await find_place(wanted, DataDir(tmp_path), clock)
     assert clock.monotonic() >= 20
 
@@ -245,7 +245,7 @@ async def test_an_old_clock_is_told_to_who_joins_by_the_secret(office, door):
             return SystemClock().now().replace(year=2020)
 
     joiner = Joiner((url,), request, clock=Slow(), token="", secret=CLUSTER_SECRET)
-    with pytest.raises(ConfigError, match="clock is too far"):
+    with pytest.raises(ConfigError, match="clock differs from the cluster's"):
         await joiner.run()
 
 

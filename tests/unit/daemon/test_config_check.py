@@ -86,7 +86,7 @@ def test_a_certificate_is_looked_at_before_its_authority_is_known(tmp_path, caps
     (tmp_path / "tls/cert.pem").unlink()
     assert main(["serve", "--check-config", "--name=w1", *words]) == 78
     told = capsys.readouterr().err
-    assert "this node is 'w2'" in told
+    assert "this node is named 'w2'" in told
     assert "cert.pem: No such file" in told
 
 
@@ -109,7 +109,7 @@ def test_a_data_directory_that_cannot_be_one_is_told(settings, tmp_path, capsys)
     (tmp_path / "file").touch()
     assert check(settings, "--data-dir", str(tmp_path / "file" / "data")) == 78
     assert (
-        f"data_dir: {tmp_path}/file/data: {tmp_path}/file is no directory"
+        f"data_dir: {tmp_path}/file/data: {tmp_path}/file is not a directory"
         in capsys.readouterr().err
     )
 

@@ -101,4 +101,4 @@ async def test_what_is_asked_of_another_node_does_not_matter(office, in_force):
 async def test_what_was_asked_for_is_told_also_at_a_high_level(office, in_force, caplog):
     await ask(office, "error")
     await becomes(logging.ERROR)
-    assert "the log level is error, as was asked" in caplog.text
+    assert "the log level is error (set at runtime)" in caplog.text

@@ -72,11 +72,15 @@ async def test_what_another_node_has_whole_may_go(stores):
 async def test_an_output_that_nobody_else_has_whole_is_named(stores, theirs):
     stores.own[stores.key.files] = status(5)
     stores.held["http://n2"][stores.key.files] = theirs
-    with pytest.raises(Conflict, match=f"1 outputs are on no other .* run {stores.key.run_id}"):
+    with pytest.raises(
+        Conflict, match=f"1 run logs exist only on this node.* run {stores.key.run_id}"
+    ):
         await stores.check()
 
 
 async def test_rows_that_nobody_else_has_are_named(stores):
     stores.of_days = {key: {"20261123": (5, 1), "20261124": (6, 2)} for key in stores.of_days}
-    with pytest.raises(Conflict, match="no other node has all rows of 20261124"):
+    with pytest.raises(
+        Conflict, match="no other node has a complete copy of the run records for 20261124"
+    ):
         await stores.check()

@@ -14,4 +14,4 @@ def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, mo
     )
     monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name})
     assert main(["cluster", "recover", "--data-dir", str(tmp_path)]) == 0
-    assert "n1 is the only voter already" in capsys.readouterr().out
+    assert "n1 is already the only voter" in capsys.readouterr().out

@@ -46,8 +46,8 @@ def test_wrong_settings_and_a_broken_certificate_change_nothing_and_are_told(
     tls.files.cert.write_text("half")
     renewal.renew()
     assert tls.contexts is contexts
-    assert "the settings were not read again: log_level: nonsense. Say info." in caplog.text
-    assert "the certificate in use is kept: tls_cert" in caplog.text
+    assert "could not reload the configuration: log_level: nonsense. Say info." in caplog.text
+    assert "keeping the old one: tls_cert" in caplog.text
 
 
 def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_line(

@@ -77,8 +77,8 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     file, old, done, running = await taken(here)
     assert await _in_thread(restore, here, file) == 0
     said = capsys.readouterr().out
-    assert "holds the first node of a new cluster, m1." in said
-    assert "1 run that ran then: lost; 0 that waited: not launched." in said
+    assert "as m1, the first node of a new cluster." in said
+    assert "Marked 1 running run as lost and closed 0 queued runs." in said
     meta, state = installed(here)
     assert meta.members.keys() == {"m1"}
     assert {job.name for job in state.jobs.values()} == {"backup", "report"}
@@ -130,8 +130,8 @@ async def test_a_dry_run_says_what_is_in_the_file_and_changes_nothing(here, caps
     file, *_ = await taken(here)
     assert await _in_thread(restore, here, file, "--dry-run") == 0
     said = capsys.readouterr().out
-    assert "is whole. Nothing was changed." in said
-    assert "2 rows" in said
+    assert "is intact. Nothing was changed." in said
+    assert "2 run records" in said
     assert not (here / "data").exists()
     assert await _in_thread(restore, here, file, "--dry-run", "--json") == 0
     found = json.loads(capsys.readouterr().out)
@@ -141,9 +141,9 @@ async def test_a_dry_run_says_what_is_in_the_file_and_changes_nothing(here, caps
 @pytest.mark.parametrize(
     ("spoil", "words"),
     [
-        (lambda data: data[:-40], "is cut short"),
+        (lambda data: data[:-40], "is truncated"),
         (lambda data: data[:200] + bytes([data[200] ^ 1]) + data[201:], "is damaged"),
-        (lambda _: b"#!/bin/sh\n", "is no backup of CronCord"),
+        (lambda _: b"#!/bin/sh\n", "is not a CronCord backup"),
     ],
     ids=["cut short", "damaged", "something else"],
 )
@@ -162,7 +162,7 @@ async def test_a_disk_that_a_node_has_run_on_is_refused(here, capsys):
     assert await _in_thread(restore, here, file) == 0
     before = (here / "data" / "raft" / "snapshot").read_bytes()
     assert await _in_thread(restore, here, file) == 6
-    assert "is in use: it holds raft, ledger, logs, audit" in capsys.readouterr().err
+    assert "is not empty: it contains raft, ledger, logs, audit" in capsys.readouterr().err
     assert (here / "data" / "raft" / "snapshot").read_bytes() == before
 
 
@@ -180,7 +180,7 @@ async def test_secrets_need_the_old_clusters_secret_and_the_refusal_says_so(here
     file, *_ = await taken(here, secret=True)
     assert await _in_thread(restore, here, file) == 2
     error = capsys.readouterr().err
-    assert "1 secret of the backup (DB_PASSWORD) cannot be opened" in error
+    assert "cannot decrypt 1 secret in the backup (DB_PASSWORD)" in error
     assert "--old-secret-file" in error
     assert not (here / "data" / "raft").exists()
     assert not (here / "data" / "cluster.secret").exists()

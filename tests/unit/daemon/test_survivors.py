@@ -12,13 +12,21 @@ from croncord.errors import Conflict
     ("voters", "alive", "refusal"),
     [
         ("n1 n2 n3", {}, None),
-        ("n1 n2 n3", {"n2": True}, "the cluster works: n2 answers"),
-        ("n1 n2 n3", {"n2": False}, "n2 answers, and with n1 that is a majority of the 3 voters"),
+        ("n1 n2 n3", {"n2": True}, "the cluster is working and has a leader .n2 is responding"),
+        (
+            "n1 n2 n3",
+            {"n2": False},
+            "n2 is responding, which together with n1 is a majority of the 3 voters",
+        ),
         ("n1 n2", {"n2": False}, "a majority of the 2 voters"),
         ("n1 n2 n3 n4 n5", {"n2": False}, None),
-        ("n1 n2 n3 n4 n5", {"n2": False, "n3": False}, "n2, n3 answer, and with n1"),
+        (
+            "n1 n2 n3 n4 n5",
+            {"n2": False, "n3": False},
+            "n2, n3 are responding, which together with n1",
+        ),
         ("n1 n2 n3", {"n6": False}, None),  # it observes: its word decides nothing
-        ("n1 n2 n3", {"n6": True}, "the cluster works: n6 answers"),
+        ("n1 n2 n3", {"n6": True}, "the cluster is working and has a leader .n6 is responding"),
     ],
 )
 def test_a_majority_that_lives_is_not_given_up(voters, alive, refusal):
@@ -28,7 +36,7 @@ def test_a_majority_that_lives_is_not_given_up(voters, alive, refusal):
         return
     with pytest.raises(Conflict, match=refusal) as told:
         check_majority_is_lost(*asked)
-    assert "Start n1 as always" in told.value.hint
+    assert "Start n1 normally" in told.value.hint
 
 
 async def test_who_answers_is_told_apart_from_what_is_no_node():

@@ -24,7 +24,7 @@ def grow(store):
 def test_what_the_last_write_added_is_missed_too(store):
     grow(store)
     os.truncate(store.path / DATA_FILE, 500_000)
-    with pytest.raises(DamagedFileError, match=r"cut from \d+ to 500000 bytes"), store.read():
+    with pytest.raises(DamagedFileError, match=r"truncated from \d+ to 500000 bytes"), store.read():
         pass
 
 

@@ -127,4 +127,4 @@ async def test_a_check_that_fails_sets_nothing_aside_at_the_start_or_in_the_scru
         await Scrub(store.local).scrub()
         assert set_aside(tmp_path) == []
         assert await text(store, KEY) == written
-    assert "could not be checked" in caplog.text
+    assert "could not check the integrity" in caplog.text

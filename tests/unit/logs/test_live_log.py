@@ -22,7 +22,7 @@ WHY = "the disk is full"
 
 
 def remark():
-    return encode_frame(SYSTEM, b"output is dropped here: the disk is full", 0)
+    return encode_frame(SYSTEM, b"logs are dropped from this point: the disk is full", 0)
 
 
 A, B, C = out("a\n"), out("bb\n"), out("ccc\n")
@@ -68,7 +68,7 @@ async def test_a_sealed_output_ignores_what_it_has_and_refuses_more(log):
     log.feed(0, A)
     log.finish()
     assert log.feed(0, A) == 0
-    with pytest.raises(Conflict, match="sealed"):
+    with pytest.raises(Conflict, match="closed"):
         log.feed(0, A + B)
 
 

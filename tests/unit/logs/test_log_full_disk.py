@@ -135,4 +135,4 @@ except StoreError as error:
         [sys.executable, "-c", program], check=False, capture_output=True, text=True
     )
     assert said.returncode == 0
-    assert said.stdout.startswith("Make room on the disk of")
+    assert said.stdout.startswith("Free up space on the disk that contains")

@@ -30,7 +30,7 @@ async def test_a_damaged_log_warns_and_fails_for_a_day_once_no_node_has_it(tmp_p
         checks = health_of(store, clock, missing)
         assert checks() == []
         store.local.note_damage(KEY)
-        assert checks() == [("warning", "logs of 1 run are damaged on its disk")]
+        assert checks() == [("warning", "logs of 1 run are corrupted on this node's disk")]
         missing += [KEY, KEY.files]
         assert checks() == [("bad", MISSING)]
         await clock.advance(ALARM_TIME.total_seconds())

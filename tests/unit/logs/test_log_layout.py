@@ -72,15 +72,15 @@ def test_a_damaged_block_is_never_taken_for_a_sound_one(place):
         # One bit of the compressed form means nothing.
         assert blocks.decode_block(bytes(value)) == raw
     except StoreError as error:
-        assert "damaged" in error.message  # noqa: PT017 - both ways are right
+        assert "corrupted" in error.message  # noqa: PT017 - both ways are right
 
 
 def test_a_block_that_would_unpack_to_much_more_than_it_says_is_refused():
     small = blocks.BlockHeader(10, 10, 0, 0, 0, 0)
-    with pytest.raises(StoreError, match="wrong length"):
+    with pytest.raises(StoreError, match="length mismatch"):
         blocks.decode_block(blocks.encode_block(small, b"\0" * 10_000_000))
     huge = blocks.BlockHeader(2**31, 0, 0, 0, 0, 0)
-    with pytest.raises(StoreError, match="impossible"):
+    with pytest.raises(StoreError, match="invalid block"):
         blocks.decode_block(blocks.encode_block(huge, b""))
 
 

@@ -74,8 +74,8 @@ async def test_a_damaged_journal_entry_costs_what_follows_and_nothing_before(tmp
     async with store_at(tmp_path) as store:
         assert await text(store, KEY) == b"0\n"
         assert await store.open(KEY, started_at=NOMINAL) == len(out("0\n"))
-    assert "cannot be read" in caplog.text
-    assert "misses bytes" in caplog.text
+    assert "cannot read log journal entry" in caplog.text
+    assert "is missing bytes" in caplog.text
 
 
 async def test_a_damaged_output_is_written_anew_when_its_feeder_comes_back(tmp_path, caplog):
@@ -90,7 +90,7 @@ async def test_a_damaged_output_is_written_anew_when_its_feeder_comes_back(tmp_p
     day.close()
     async with store_at(tmp_path) as store:
         assert await store.open(KEY, started_at=NOMINAL) == 0
-        assert "begins anew" in caplog.text
+        assert "writing it again from the start" in caplog.text
         await store.append(KEY, 0, data + end())
         info = await store.close(KEY)
         assert info.lines == 9000

@@ -88,7 +88,7 @@ async def test_an_expression_that_takes_for_ever_is_ended(tmp_path, monkeypatch)
     async with store_at(tmp_path) as store:
         await write(store, KEY, out("a" * 60 + "!\n"))
         answer = await store.search(order("(a+)+$", regex=True))
-        assert "takes too long" in answer.problem
+        assert "timed out" in answer.problem
         assert answer.hits == ()
 
 

@@ -235,7 +235,7 @@ async def test_a_block_damaged_on_disk_is_reported_and_not_shown(tmp_path):
         writing.put("blocks", key, value[:-9] + bytes([value[-9] ^ 1]) + value[-8:])
     day.close()
     async with store_at(tmp_path) as store:
-        with pytest.raises(StoreError, match="damaged"):
+        with pytest.raises(StoreError, match="corrupted"):
             await text(store, KEY)
 
 

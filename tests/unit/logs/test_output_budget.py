@@ -45,7 +45,7 @@ async def test_beyond_its_budget_output_is_dropped_and_the_place_and_the_reason_
     assert small.dropped_bytes == info.truncated_bytes
     data = b"".join([data async for data in local_frames(small, KEY, offset=0, follow=False)])
     remark, gap = (frame for frame in decode_frames(data)[0] if frame.stream == SYSTEM)
-    assert remark.payload.startswith(b"output is dropped here: output takes ")
+    assert remark.payload.startswith(b"logs are dropped from this point: run logs use ")
     assert gap_bytes(gap) == info.truncated_bytes
 
 
@@ -62,7 +62,7 @@ async def test_copies_are_not_thinned_out_but_refused_until_there_is_room(small)
     await fill(small)
     other = a_key("other")
     await small.begin(other)
-    with pytest.raises(StoreError, match="no room for copies"):
+    with pytest.raises(StoreError, match="no space for copies"):
         await small.append(other, 0, PIECES[0], may_drop=False)
     small.budget._bytes_max = 100_000_000
     assert await small.append(other, 0, PIECES[0], may_drop=False) == len(PIECES[0])
@@ -72,4 +72,4 @@ async def test_a_disk_that_others_have_filled_leaves_a_part_free(small, monkeypa
     assert small.budget.shortage() == ""
     monkeypatch.setattr("croncord.logs.budget.FREE_BYTES", 2**60)
     monkeypatch.setattr("croncord.logs.budget.FREE_FRACTION", 1.0)
-    assert "left" in small.budget.shortage()
+    assert "MiB free" in small.budget.shortage()

@@ -115,7 +115,7 @@ async def test_a_slow_reader_is_cut_off_and_the_others_get_all_of_it():
     source.grow(b"c" * 3 * KEPT_BYTES, is_over=True)
     async with asyncio.timeout(HANG_SECONDS):
         assert len(await fast) == 11 + 3 * KEPT_BYTES
-    with pytest.raises(Unreachable, match="too slow"):
+    with pytest.raises(Unreachable, match="too slowly"):
         await collect(slow)
 
 

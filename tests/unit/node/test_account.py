@@ -18,14 +18,14 @@ def test_without_a_name_it_is_the_user_of_this_program():
 
 
 def test_a_name_nobody_has_is_refused():
-    with pytest.raises(StartRefused, match="there is no user zaphod on this machine"):
+    with pytest.raises(StartRefused, match="the user zaphod does not exist on this node"):
         find_account("zaphod")
 
 
 def test_only_root_may_start_scripts_as_somebody_else(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: pwd.getpwnam("daemon").pw_uid)
     assert not find_account("daemon").is_other
-    with pytest.raises(StartRefused, match="does not run as root on this machine"):
+    with pytest.raises(StartRefused, match="is not running as root on this node"):
         find_account("root")
 
 

@@ -194,7 +194,7 @@ async def test_a_machine_that_restarted_leaves_a_lost_run_with_the_output_so_far
         assert await restart(bench) == [key]
         end = await bench.runner.wait(key)
         assert (end.outcome, end.exit_code) == ("lost", None)
-        assert end.detail == "the machine was restarted while it ran"
+        assert end.detail == "the host rebooted during the run"
     assert bench.logs.output(key) == b"one\ntwo\n"
     assert [f.stream for f in bench.logs.frames(key)].count(END) == 1
 

@@ -132,7 +132,7 @@ async def test_a_run_that_was_taken_when_the_clock_was_set_back_does_not_stand_a
     await world.pass_time(2)
     run = world.run(run_id)
     assert (run.state, run.reason, run.started_at) == (RunState.FAILED, "start_failed", None)
-    assert run.detail == "the clock was set back after it had been given to this node"
+    assert run.detail == "the clock was set back after the run was assigned to this node"
 
 
 async def test_a_node_whose_clock_is_far_behind_says_so_and_starts_nothing(world):
@@ -143,7 +143,7 @@ async def test_a_node_whose_clock_is_far_behind_says_so_and_starts_nothing(world
     await world.pass_time(15)
     run = world.run(run_id)
     assert (run.state, run.reason, run.started_at) == (RunState.FAILED, "start_failed", None)
-    assert run.detail == "its node's clock is 3600 s behind the leader's"
+    assert run.detail == "the node's clock is 3600 s behind the leader's"
 
 
 async def test_what_arrives_while_a_claim_is_under_way_goes_into_one_next_claim(world):
@@ -326,4 +326,4 @@ async def test_a_run_does_not_start_without_the_files_of_the_run_before_it(world
     await world.pass_time(FETCH_SECONDS + 2)
     row = world.run(run)
     assert (row.state, row.reason) == (RunState.FAILED, Reason.START_FAILED)
-    assert row.detail.startswith("the files of job, after which it runs, are not to be had: ")
+    assert row.detail.startswith("could not fetch the upstream artifacts from job: ")

@@ -69,7 +69,7 @@ def test_the_first_bytes_up_to_the_limit_are_kept_and_the_rest_is_counted(spool,
     assert len(output(frames)) == min(total, 20)
     assert sum(gaps(frames)) == capture.dropped_bytes == max(0, total - 20)
     assert [f.payload for f in frames if f.stream == SYSTEM and not gap_bytes(f)] == (
-        [b"the output limit of 20 bytes is reached; the rest is dropped"] if total > 20 else []
+        [b"log limit of 20 bytes reached; the rest of the log is dropped"] if total > 20 else []
     )
 
 
@@ -129,7 +129,7 @@ def test_the_cut_lies_between_head_and_tail_and_the_reader_was_told_when_it_bega
     for data in (b"abcd", b"efgh", b"ijkl"):
         capture.take(STDOUT, data)
     told = [frame.payload for frame in frames_of(spool) if frame.stream == SYSTEM]
-    assert b"the last 3 of what follows" in told[0]
+    assert b"the last 3 bytes will appear here" in told[0]
     capture.end(b"{}")
     assert [(f.stream, f.payload) for f in frames_of(spool) if f.payload != told[0]] == [
         (STDOUT, b"abcd"),
@@ -180,7 +180,7 @@ def test_what_is_not_kept_is_glimpsed_and_the_glimpses_are_no_part_of_the_output
     frames = frames_of(spool)
     assert frames[: len(live)] == live
     remarks = [frame.payload for frame in live if frame.stream == SYSTEM]
-    assert b"are kept" in remarks[0]
+    assert b"are stored" in remarks[0]
     assert len(remarks) == 10
     assert remarks[-1].endswith(b"\n091")
     assert output(frames) == printed[:10] + printed[-10:]

@@ -65,7 +65,7 @@ def prepare_control(home: Path) -> None:
 def test_a_machine_without_control_groups_says_so(machine):
     home = machine.home()
     assert (home.is_used, home.holds_cpu) == (False, False)
-    assert home.lacking == "this machine has no control groups"
+    assert home.lacking == "this host does not support cgroups"
     assert home.places("r.1", ["cpu"]) is None
     home.let_go("r.1")
     home.tidy(())
@@ -103,7 +103,7 @@ def test_a_machine_that_lacks_a_controller_still_finds_and_ends_by_group(machine
     machine.version_2("/", controllers="hugetlb")
     home = machine.home()
     assert (home.is_used, home.holds_cpu) == (True, False)
-    assert "no controller" in home.lacking
+    assert "lacks a required controller" in home.lacking
     assert set(home.places("r.1", ["memory", "cpu"])) == {"members", "outside"}
 
 

@@ -14,12 +14,16 @@ from croncord.node.disk_check import TOLD_SECONDS, DiskCheck
     ("refusal", "failure", "told"),
     [
         ("", None, []),
-        ("no room for entries", None, [("bad", "its disk refuses the journal")]),
-        ("", StoreError("no room", hint="Make some."), [("bad", "its disk refuses the ledger")]),
+        ("no room for entries", None, [("bad", "cannot write the Raft journal to disk")]),
+        (
+            "",
+            StoreError("no room", hint="Make some."),
+            [("bad", "cannot write the run history to disk")],
+        ),
         (
             "no room for entries",
             StoreError("no room", hint="Make some."),
-            [("bad", "its disk refuses the journal and the ledger")],
+            [("bad", "cannot write the Raft journal and the run history to disk")],
         ),
     ],
 )
@@ -28,7 +32,7 @@ def test_what_refuses_is_told_until_it_takes_writes_again(refusal, failure, told
     check = DiskCheck(
         replica=SimpleNamespace(status=lambda: status),
         clock=ManualClock(datetime(2026, 3, 1, tzinfo=UTC)),
-        stores={"ledger": lambda: failure},
+        stores={"run history": lambda: failure},
     )
     assert [(found.verdict, found.message) for found in check.look()] == told
 
@@ -38,11 +42,11 @@ async def test_a_disk_that_went_back_is_told_for_a_while_after_it_was_filled():
     status = SimpleNamespace(refusal="", rolled_back=True, is_settled=False)
     check = DiskCheck(replica=SimpleNamespace(status=lambda: status), clock=clock, stores={})
     (found,) = check.look()
-    assert "does not vote until then" in found.message
+    assert "does not vote until it has caught up" in found.message
     status.is_settled = True
     await clock.advance(5)
     (found,) = check.look()
-    assert "it was filled anew" in found.message
+    assert "the node has resynced" in found.message
     await clock.advance(TOLD_SECONDS)
     assert check.look() == ()
 
@@ -53,10 +57,10 @@ def test_output_that_is_dropped_for_want_of_room_is_told():
         replica=SimpleNamespace(status=lambda: status),
         clock=ManualClock(datetime(2026, 3, 1, tzinfo=UTC)),
         stores={},
-        no_room=lambda: "output takes 11 MiB of the disk, of 10 MiB",
+        no_room=lambda: "run logs use 11 MiB of disk space, and the limit is 10 MiB",
     )
     (found,) = check.look()
     assert (found.verdict, found.message) == (
         "warning",
-        "output of runs is dropped: output takes 11 MiB of the disk, of 10 MiB",
+        "run logs are being dropped: run logs use 11 MiB of disk space, and the limit is 10 MiB",
     )

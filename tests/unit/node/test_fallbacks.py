@@ -150,7 +150,7 @@ async def test_run_starts_when_its_control_group_cannot_be_joined(bench, tmp_pat
     await restart(bench)
     key, end = await bench.run("echo once; exit 3", **fields)
     assert (end.outcome, end.exit_code, bench.logs.output(key)) == ("exited", 3, b"once\n")
-    assert "it ran without a control group" in end.detail
+    assert "the script ran without a cgroup" in end.detail
 
 
 async def test_run_with_a_cpu_limit_does_not_start_outside_its_control_group(bench, tmp_path):
@@ -164,7 +164,7 @@ async def test_run_with_a_cpu_limit_does_not_start_outside_its_control_group(ben
     await bench.runner.launch(request)
     end = await bench.runner.wait(request.key)
     assert end.outcome == "start_failed"
-    assert "cannot be brought into its control group" in end.detail
+    assert "cannot move the script into its cgroup" in end.detail
 
 
 def home_with(directory, other_mount=b""):
@@ -219,7 +219,7 @@ async def test_runs_that_the_compiled_shim_declines_are_logged_once(bench, tmp_p
     await restart(bench)
     for _ in range(2):
         await bench.run("true")
-    assert len(logged(caplog, "it cannot be forked into a control group")) == 1
+    assert len(logged(caplog, "fork into a cgroup failed")) == 1
 
 
 @only_compiled

@@ -160,7 +160,7 @@ async def test_a_script_whose_shim_is_killed_is_ended_and_called_lost(bench):
     os.kill(shim_pid(bench, key), signal.SIGKILL)
     end = await bench.runner.wait(key)
     assert end.outcome == "runner_killed"
-    assert "the process that watched over it was killed" in end.detail
+    assert "the run's supervisor process was killed" in end.detail
     assert end.started_at is not None
     assert bench.logs.output(key) == b"ready\n"
     assert bench.processes_of(key) == []
@@ -238,7 +238,7 @@ def test_where_nobody_can_look_the_script_is_ended_and_the_rest_is_not_said_to_b
     ending.step()
     assert ending.is_over
     assert ending.survivors == ()
-    assert ending.unseen == "its processes could not be looked for: Too many open files"
+    assert ending.unseen == "could not list the script's processes: Too many open files"
 
 
 def test_without_lists_of_children_hidden_processes_are_not_said_to_be_gone(monkeypatch):
@@ -248,4 +248,4 @@ def test_without_lists_of_children_hidden_processes_are_not_said_to_be_gone(monk
     ending = kill.Ending(lambda: iter(()), 0)
     ending.step()
     assert ending.is_over
-    assert "hides processes of other users" in ending.unseen
+    assert "hides other users' processes" in ending.unseen

@@ -81,12 +81,12 @@ async def test_links_and_other_things_are_named_and_not_kept(memory_logs, tmp_pa
     assert found == {"report": b"1"}
     reasons = {each.name: each.reason for each in (await listed(memory_logs, KEY, files)).left_out}
     assert reasons == {
-        "pipe": "it is no regular file",
-        "to a directory": "it is a link",
-        "to a file": "it is a link",
-        "to nothing": "it is a link",
+        "pipe": "not a regular file",
+        "to a directory": "symbolic links are not stored",
+        "to a file": "symbolic links are not stored",
+        "to nothing": "symbolic links are not stored",
     }
-    assert told.startswith("4 files that it left were not kept (")
+    assert told.startswith("4 artifacts were not stored (")
     assert told.endswith(" and 1 more)")
 
 
@@ -99,8 +99,8 @@ async def test_what_is_beyond_a_limit_is_named_and_the_rest_is_kept(
     files, told, found = await kept(memory_logs, directory)
     assert set(found) == {"a", "c", "d"}
     assert (files.count, files.bytes, files.left_out) == (3, 10, 2)
-    assert '"b": beyond limits.files_bytes, 10' in told
-    assert '"e": 3 files of a run are kept' in told
+    assert '"b": exceeds limits.files_bytes of 10 bytes' in told
+    assert '"e": exceeds the limit of 3 artifacts per run' in told
 
 
 async def test_deep_directories_end_somewhere_and_are_removed_all_the_same(memory_logs, tmp_path):
@@ -126,14 +126,14 @@ async def test_names_that_are_no_utf8_are_written_down(memory_logs, tmp_path):
     (directory / "files" / os.fsdecode(b"\xe4")).write_bytes(b"2")
     _, told, found = await kept(memory_logs, directory)
     assert found == {r"M\xe4rz": b"1", r"\xe4": b"first"}
-    assert "another one is kept under the same name" in told
+    assert "another artifact has the same name" in told
 
 
 async def test_of_another_users_run_only_that_users_files_are_taken(memory_logs, tmp_path):
     directory = run_directory(tmp_path / "run", {"mine": b"1"}, uid=os.getuid() + 1)
     _, told, found = await kept(memory_logs, directory)
     assert found == {}
-    assert told == '1 file that it left was not kept ("mine": it belongs to another user)'
+    assert told == '1 artifact was not stored ("mine": owned by another user)'
 
 
 async def test_a_storing_that_was_broken_off_goes_on_with_the_same_bytes(
@@ -163,7 +163,7 @@ async def test_files_that_a_restart_of_the_machine_may_have_cut_short_are_not_ke
     directory = run_directory(tmp_path / "run", {"a": b"1"})
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")
     told = (await keep(memory_logs, KEY, directory))[1]
-    assert told.endswith("could not be kept: the machine was restarted before they were")
+    assert told.endswith("artifacts: the host rebooted before they were stored")
     monkeypatch.undo()
     await keep(memory_logs, KEY, directory)
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")
@@ -179,7 +179,7 @@ async def test_a_store_that_refuses_them_does_not_hold_up_the_result(
     monkeypatch.setattr(memory_logs, "open", refuse)
     files, told = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
     assert files == RunFiles()
-    assert told == "the files that it left could not be kept: the disk is full"
+    assert told == "could not store the run's artifacts: the disk is full"
 
 
 @pytest.mark.parametrize(

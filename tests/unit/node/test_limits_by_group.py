@@ -60,7 +60,7 @@ async def test_more_memory_than_allowed_ends_the_whole_tree_with_the_reason(grou
     script = "sleep 600 & " + sys.executable + " -c \"x = b'x' * (200 << 20)\"; sleep 600"
     key, end = await grouped_bench.run(script, memory_bytes=64 * MEGABYTE)
     assert end.outcome == "limit_memory"
-    assert "more memory than its limit of 67108864" in end.detail
+    assert "exceed its memory limit of 67108864" in end.detail
     assert grouped_bench.processes_of(key) == []
 
 
@@ -86,7 +86,7 @@ async def test_the_kernel_refuses_one_process_too_many_also_to_root(grouped_benc
     )
     key, end = await grouped_bench.run(script, processes=10)
     assert end.outcome == "limit_processes"
-    assert "more processes and threads than its limit of 10" in end.detail
+    assert "exceed its limit of 10 processes and threads" in end.detail
     assert grouped_bench.processes_of(key) == []
 
 
@@ -104,7 +104,7 @@ async def test_a_script_gets_its_share_of_the_processor_and_no_more(grouped_benc
 async def test_a_node_without_control_groups_refuses_a_share_of_the_processor(bench):
     _, end = await bench.run("true", cpu_percent=20)
     assert end.outcome == "start_failed"
-    assert "limits.cpu_percent cannot be held on this node" in end.detail
+    assert "cannot enforce limits.cpu_percent on this node" in end.detail
 
 
 async def test_what_survives_its_shim_with_a_clean_environment_is_found(grouped_bench, tmp_path):
@@ -121,7 +121,7 @@ async def test_what_survives_its_shim_with_a_clean_environment_is_found(grouped_
 
 async def test_a_group_that_a_left_child_lives_in_is_removed_later(grouped_bench):
     key, end = await grouped_bench.run("sleep 600 >&- 2>&- & exit 0")
-    assert "were left alone" in end.detail
+    assert "were not killed" in end.detail
     await grouped_bench.runner.forget(key)
     assert len(groups_left(grouped_bench.groups)) == 1
 
@@ -160,4 +160,4 @@ async def test_a_group_that_cannot_be_made_costs_the_run_nothing_but_a_note(grou
     (home / "cgroup.max.descendants").write_text("0")
     _, end = await grouped_bench.run("exit 3")
     assert (end.outcome, end.exit_code) == ("exited", 3)
-    assert "it ran without a control group" in end.detail
+    assert "the script ran without a cgroup" in end.detail

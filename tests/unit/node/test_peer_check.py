@@ -48,7 +48,7 @@ async def answers_of(office, **told):
 async def test_each_node_is_asked_who_leads(office):
     assert await answers_of(office, n2=LED, n3=Unreachable("no")) == {
         "n2": PeerAnswer(LED),
-        "n3": PeerAnswer(None, "does not answer"),
+        "n3": PeerAnswer(None, "is not responding"),
     }
 
 
@@ -61,9 +61,9 @@ async def test_an_older_release_tells_only_whether_it_is_ready(office):
 
 
 async def test_a_node_that_refuses_our_calls_is_asked_as_anybody_may(office):
-    refusal = RefusedCall(N2, "this call is not signed with the cluster secret")
+    refusal = RefusedCall(N2, "the request is not signed with the cluster secret")
     told = await answers_of(office, n2=refusal, n3=refusal, ready=[N2, N3])
-    problem = "refuses this node: this call is not signed with the cluster secret"
+    problem = "rejects requests from this node: the request is not signed with the cluster secret"
     assert told["n2"] == PeerAnswer(PeerStatus(has_leader=True), problem)
 
 
@@ -100,6 +100,6 @@ async def test_nodes_that_moved_are_met_by_what_a_person_gave_and_tell_where_the
     await check.look()
     assert met == {"n3": "10.0.0.33:8471", "n2": "10.0.0.32:8471"}
     assert check.answers() == {
-        "n2": PeerAnswer(None, "does not answer"),
+        "n2": PeerAnswer(None, "is not responding"),
         "n3": PeerAnswer(moved),
     }

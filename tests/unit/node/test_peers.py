@@ -73,7 +73,7 @@ async def test_a_node_tells_who_leads_to_those_that_know_the_secret(stack, store
     assert await (await call(stack)).status(server.url) == told
     with pytest.raises(RefusedCall) as refusal:
         await (await call(stack, b"guess")).status(server.url)
-    assert refusal.value.reason == "this call is not signed with the cluster secret"
+    assert refusal.value.reason == "the request is not signed with the cluster secret"
 
 
 async def test_vitals_reach_the_leader_and_its_table_comes_back(stack, store):
@@ -189,7 +189,7 @@ async def test_a_node_that_accepts_and_never_answers_is_unreachable_even_when_fo
         silent.bind(("127.0.0.1", 0))
         silent.listen()
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        with pytest.raises(Unreachable, match="quiet"):
+        with pytest.raises(Unreachable, match="sent no data"):
             await streamed(peers, url, follow=True)
 
 

@@ -133,10 +133,10 @@ async def test_the_secret_alone_is_not_enough(serve):
         session.get(server.url + target, headers=headers, ssl=context) as answer,
     ):
         assert answer.status == 403
-        assert "no certificate of this cluster" in await answer.text()
+        assert "did not present a certificate issued by this cluster" in await answer.text()
 
 
 async def test_a_node_reports_for_itself_only(serve, caller):
     server, peers = await serve(), caller("n2")
-    with pytest.raises(Unreachable, match="not that of n3"):
+    with pytest.raises(Unreachable, match="not issued for n3"):
         await peers.send_vitals(server.url, vitals_of("n3"))

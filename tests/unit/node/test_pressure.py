@@ -23,14 +23,14 @@ FINE = Room(
     ("left", "told"),
     [
         ({}, ""),
-        ({"memory_bytes": 100 << 20}, "short of memory (100 MiB are left)"),
-        ({"disk_bytes": 500 << 20}, "short of disk (500 MiB are left)"),
+        ({"memory_bytes": 100 << 20}, "low on memory (100 MiB free)"),
+        ({"disk_bytes": 500 << 20}, "low on disk space (500 MiB free)"),
         ({"disk_bytes": 2 << 30}, ""),
         ({"disk_bytes": 500 << 20, "disk_total_bytes": 10 << 30}, ""),
-        ({"threads": 100}, "short of processes (100 are left)"),
+        ({"threads": 100}, "low on process slots (100 free)"),
         (
             {"threads": 1, "memory_bytes": 0},
-            "short of memory (0 MiB are left), processes (1 are left)",
+            "low on memory (0 MiB free), process slots (1 free)",
         ),
     ],
 )

@@ -75,7 +75,7 @@ async def test_a_script_that_is_ended_before_its_instant_never_starts(bench, tmp
     await launching
     end = await bench.runner.wait(request.key)
     assert (end.outcome, end.started_at, end.survivors) == ("killed", None, ())
-    assert end.detail == "it was ended before it started"
+    assert end.detail == "the run was killed before the script started"
     assert not (tmp_path / "witness").exists()
 
 
@@ -121,12 +121,16 @@ async def test_a_script_needs_no_permission_to_be_executed(bench):
 @pytest.mark.parametrize(
     ("script", "changes", "sentence"),
     [
-        ("#!/no/such/program\nx", {}, "there is no such file on this machine"),
+        ("#!/no/such/program\nx", {}, "no such file on this node"),
         ("#!/etc/passwd\nx", {}, "Permission denied"),
-        ("x", {"working_directory": "/no/such/place"}, "/no/such/place cannot be entered"),
-        ("x", {"user": "nobody-of-that-name"}, "there is no user nobody-of-that-name"),
+        (
+            "x",
+            {"working_directory": "/no/such/place"},
+            "cannot change to the working directory /no/such/place",
+        ),
+        ("x", {"user": "nobody-of-that-name"}, "the user nobody-of-that-name does not exist"),
         ("x", {"environment": {"A": "x\0y"}}, "embedded null byte"),
-        ("x", {"environment": {f"A{i}": "x" * 32768 for i in range(200)}}, "too large"),
+        ("x", {"environment": {f"A{i}": "x" * 32768 for i in range(200)}}, "size limit"),
     ],
 )
 async def test_a_script_that_cannot_start_says_why(bench, script, changes, sentence):
@@ -144,7 +148,7 @@ async def test_an_interpreter_for_another_machine_says_so(bench, tmp_path):
     broken.chmod(0o755)
     _, end = await bench.run(f"#!{broken}\n")
     assert end.outcome == "start_failed"
-    assert "is not a program this machine can run" in end.detail
+    assert "not an executable format that this node can run" in end.detail
 
 
 async def test_the_environment_is_small_and_fixed_plus_what_the_job_says(bench):
@@ -232,7 +236,7 @@ async def test_the_working_directory_is_home_unless_the_job_names_one(bench, tmp
 async def test_a_home_that_is_missing_is_replaced_by_the_root_directory_and_noted(bench):
     key, end = await bench.run("pwd", working_directory="", environment={"HOME": "/no/home"})
     assert (end.outcome, bench.logs.output(key)) == ("exited", b"/\n")
-    assert "the home directory /no/home cannot be entered" in end.detail
+    assert "cannot change to the home directory /no/home" in end.detail
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may start scripts as somebody else")
@@ -281,7 +285,7 @@ async def test_output_beyond_the_limit_is_cut_and_the_cut_is_marked(bench):
     assert end.exit_code == 0
     assert len(bench.logs.output(key)) == 100_000
     assert sum(gap_bytes(frame) for frame in frames) == 2_900_000
-    assert "2900000 bytes of output were dropped" in end.detail
+    assert "2900000 bytes of logs were dropped" in end.detail
     assert "the first 50000 bytes" in bench.logs.system(key)[0]
 
 
@@ -295,7 +299,10 @@ async def test_a_child_that_keeps_the_pipe_does_not_hold_the_run_and_is_left_alo
     key, end = await bench.run("sleep 60 & echo $!")
     child = int(bench.logs.output(key))
     assert (end.outcome, end.exit_code) == ("exited", 0)
-    assert f"1 processes it started still run and were left alone (pid {child})" in end.detail
+    assert (
+        f"1 processes started by the script are still running and were not killed (pid {child})"
+        in end.detail
+    )
     assert bench.processes_of(key) == [child]
     os.kill(child, signal.SIGKILL)
 
@@ -344,7 +351,7 @@ async def test_a_store_that_goes_on_refusing_does_not_hold_the_result_for_ever(b
     bench.logs.append = append
     _, end = await bench.run("echo lost; exit 3")
     assert (end.outcome, end.exit_code) == ("exited", 3)
-    assert end.detail == "its output could not be stored: the disk is full"
+    assert end.detail == "could not store the run's logs: the disk is full"
 
 
 async def test_the_same_attempt_is_started_once(bench, tmp_path):

@@ -31,7 +31,7 @@ def test_a_value_comes_back_and_is_not_visible_meanwhile():
     ],
 )
 def test_what_was_tampered_with_is_refused(name, change):
-    with pytest.raises(StoreError, match="cannot be read"):
+    with pytest.raises(StoreError, match="cannot decrypt"):
         VAULT.open(name, change(VAULT.seal("KEY", VALUE)))
 
 

@@ -305,7 +305,7 @@ async def test_a_worker_may_not_speak_for_others(site):
     await eventually(lambda: site.attachment.state.nodes)
     now = site.clock.now()
     command = RemoveNode(at=now, name="n1", force=True)
-    with pytest.raises(Exception, match="w1 may not propose RemoveNode"):
+    with pytest.raises(Exception, match="w1 is not allowed to propose RemoveNode"):
         await site.attachment.propose(command)
 
 
@@ -323,7 +323,9 @@ async def test_a_member_of_another_cluster_does_not_dismiss_a_worker(site):
     await site.propose(InitCluster, cluster_id="theirs", session_key=b"")
     await site.propose(RemoveNode, name=ME, force=True)
     greeting = Attach(name=ME, disk=DISK, cluster_id="ours")
-    with pytest.raises(Conflict, match="n1 is of the cluster theirs, and w1 of ours"):
+    with pytest.raises(
+        Conflict, match="n1 belongs to cluster theirs, but w1 belongs to cluster ours"
+    ):
         ConnectedWorker(site.desk, greeting, None, None)
 
 

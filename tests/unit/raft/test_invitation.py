@@ -50,7 +50,7 @@ def test_who_repeats_a_request_cannot_read_the_answer(inviting):
     again = inviting.seal(inviting.open(call.body, keys(made)), ANSWER)
     assert answer != again
     for heard in (answer, again):
-        with pytest.raises(Unauthenticated, match="not made by a node that knows the token"):
+        with pytest.raises(Unauthenticated, match=r"cannot verify .* a node that knows the token"):
             thief.read(heard)
         assert call.read(heard).secret == SECRET
 
@@ -58,11 +58,11 @@ def test_who_repeats_a_request_cannot_read_the_answer(inviting):
 def test_a_token_of_nobody_and_another_secret_are_refused(inviting):
     made, other = inviting.make(), inviting.make()
     call = JoinCall(REQUEST, now_ms=5, token=made.token)
-    with pytest.raises(Unauthenticated, match="token is not known here"):
+    with pytest.raises(Unauthenticated, match="unknown join token"):
         inviting.open(call.body, keys(other))
-    with pytest.raises(Unauthenticated, match="token is not known here"):
+    with pytest.raises(Unauthenticated, match="unknown join token"):
         inviting.open(call.body, {made.id: other.key}.get)
-    with pytest.raises(Unauthenticated, match="another cluster secret"):
+    with pytest.raises(Unauthenticated, match="a different cluster secret"):
         inviting.open(JoinCall(REQUEST, now_ms=5, secret=b"x" * 20).body, keys())
 
 
@@ -88,7 +88,7 @@ def test_an_answer_that_was_changed_on_its_way_is_refused(inviting):
 @pytest.mark.parametrize("name", ["", "a/b", "x" * 129, "a\nb"])
 def test_a_name_that_no_node_can_have_is_refused(inviting, name):
     call = JoinCall(msgspec.structs.replace(REQUEST, name=name), now_ms=5, secret=SECRET)
-    with pytest.raises(Malformed, match="no request to join"):
+    with pytest.raises(Malformed, match="invalid join request"):
         inviting.open(call.body, keys())
 
 

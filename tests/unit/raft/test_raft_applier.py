@@ -86,7 +86,7 @@ async def test_an_outcome_that_is_not_kept_any_more_is_called_unknown(monkeypatc
         applier.apply(number + 1, entry(number))
     future = applier.expect(request(1))
     applier.apply(9, entry(1))
-    with pytest.raises(OutcomeUnknown, match="not kept any more"):
+    with pytest.raises(OutcomeUnknown, match="no longer stored"):
         await future
     assert len(applier.state.jobs) == 3
 
@@ -279,6 +279,6 @@ async def test_digests_that_the_release_a8960ff_makes_are_not_compared():
 async def test_a_level_that_this_release_does_not_know_stops_the_node_with_what_to_install():
     applier = Applier()
     raised = RaiseLevel(at=AT, by="node:n1", term=1, level=LEVEL + 1)
-    with pytest.raises(Unappliable, match=f"knows levels up to {LEVEL}") as caught:
+    with pytest.raises(Unappliable, match=f"supports feature levels up to {LEVEL}") as caught:
         applier.apply(2, seal(request(1), encode_command(raised)))
     assert "Install the release" in caught.value.hint

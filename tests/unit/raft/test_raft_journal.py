@@ -165,7 +165,7 @@ def test_s13_without_its_checksum_half_a_record_would_count(tmp_path, monkeypatc
     monkeypatch.setattr(zlib, "crc32", lambda *_: 0)
     journal = filled(tmp_path / "j")
     replace_tail_of(journal, 3)
-    with pytest.raises(StoreError, match="damaged"):
+    with pytest.raises(StoreError, match="corrupted"):
         LmdbJournal(sync_in_part(journal, tmp_path / "j", monkeypatch, 60))
     journal.close()
 
@@ -198,7 +198,7 @@ def shorten(transaction, database):
 
 
 @pytest.mark.parametrize(
-    ("damage", "sentence"), [(flip, "checksum"), (drop, "missing"), (shorten, "cut short")]
+    ("damage", "sentence"), [(flip, "checksum"), (drop, "missing"), (shorten, "truncated")]
 )
 def test_s12_a_damaged_entry_is_reported_and_never_skipped(tmp_path, damage, sentence):
     filled(tmp_path / "j").close()
@@ -254,7 +254,7 @@ def test_a_full_journal_says_so_and_stays_refused(tmp_path):
     journal = LmdbJournal(tmp_path / "j", map_bytes=256 * 1024)
     journal.add(bytes(TAIL_BYTES), 1, 1)
     for _ in range(2):
-        with pytest.raises(StoreError, match="largest size"):
+        with pytest.raises(StoreError, match="maximum size"):
             journal.sync()
     journal.close()
 
@@ -304,7 +304,7 @@ def test_a_damaged_record_that_was_synced_is_reported_and_never_skipped(tmp_path
     journal = three_records(tmp_path / "j")
     target = copy_of(tmp_path / "j")
     damage_tail(target, record)
-    with pytest.raises(StoreError, match=f"record {record} is damaged") as report:
+    with pytest.raises(StoreError, match=f"record {record} is invalid") as report:
         LmdbJournal(target)
     assert "rejoins as a new node" in report.value.hint
     journal.close()
@@ -338,7 +338,7 @@ def test_records_from_before_the_folding_are_void(tmp_path):
 def test_a_journal_without_its_tail_is_reported(tmp_path):
     filled(tmp_path / "j").close()
     (tmp_path / "j" / "tail").unlink()
-    with pytest.raises(StoreError, match="tail is missing"):
+    with pytest.raises(StoreError, match="tail file is missing"):
         LmdbJournal(tmp_path / "j")
 
 
@@ -377,7 +377,7 @@ LmdbJournal(Path({str(tmp_path)!r}, "j")).close()
 
 def test_what_is_no_damage_gets_no_advice_to_move_the_journal_away(tmp_path):
     (tmp_path / "data.mdb").mkdir()
-    with pytest.raises(StoreError, match="cannot be opened") as report:
+    with pytest.raises(StoreError, match="Cannot open the Raft journal") as report:
         LmdbJournal(tmp_path)
     assert "away" not in report.value.hint
     assert str(tmp_path) in report.value.hint
@@ -413,8 +413,8 @@ def test_a_node_that_has_started_waits_for_its_disk_and_says_so(caplog):
     assert not caplog.messages  # one failure is no news
     assert FullDisk(patient, 50).write()
     assert caplog.messages == [
-        "full. Make room. It is tried again.",
-        "the journal is written again",
+        "full. Make room. Retrying.",
+        "writes to the Raft journal are succeeding again",
     ]
     assert patient.refusal is None
     patient.end()

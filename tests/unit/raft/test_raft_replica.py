@@ -247,7 +247,7 @@ async def test_a_node_with_a_damaged_snapshot_refuses_to_start(group):
     await eventually(path.exists)
     await group.stop(name)
     path.write_bytes(path.read_bytes()[:-40] + bytes(40))
-    with pytest.raises(StoreError, match="damaged"):
+    with pytest.raises(StoreError, match="corrupted"):
         await group.start(name)
 
 
@@ -264,7 +264,7 @@ async def test_a_state_that_differs_stops_that_node_and_tells_its_owner(group, m
         await leader.propose(put(f"job-{number}"), timeout_seconds=HANG_SECONDS)
     await eventually(lambda: failures)
     assert "differs from the leader's" in failures[0].message
-    with pytest.raises(NotReady, match="stopped taking part"):
+    with pytest.raises(NotReady, match="stopped participating"):
         await wrong.propose(put("refused"))
 
 
@@ -350,7 +350,7 @@ async def test_one_survivor_can_be_told_to_go_on_alone(group):
         await group.stop(name)
     assert set(voters_of(group.directory / "bob")) == {"ada", "bob", "cyd"}
     assert stand_alone(group.directory / "bob", "bob") == ("ada", "cyd")
-    with pytest.raises(ConfigError, match="no voter"):
+    with pytest.raises(ConfigError, match="not a voter"):
         stand_alone(group.directory / "bob", "zoe")
     alone = await group.start("bob")
     await alone.propose(put("alone"), timeout_seconds=HANG_SECONDS)

@@ -56,7 +56,7 @@ def test_s11_every_kind_of_damage_is_noticed(tmp_path):
         path.write_bytes(data)
         with pytest.raises(StoreError) as report:
             read_snapshot(path, b"".join)
-        assert "copies everything from the others" in report.value.hint
+        assert "copies all data from the other nodes" in report.value.hint
 
 
 def test_without_its_digest_damage_would_go_unnoticed(tmp_path, monkeypatch):

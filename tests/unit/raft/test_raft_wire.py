@@ -62,12 +62,12 @@ def test_a_node_says_why_it_has_no_connection_to_another(ends):
 
 def test_another_secret_and_another_name_are_told_as_the_reason(ends):
     ada, bob = pair(ends, (SECRET, b"another"))
-    assert turn_until(lambda: reason(bob, "ada") == "has another cluster secret", ada, bob)
+    assert turn_until(lambda: reason(bob, "ada") == "has a different cluster secret", ada, bob)
     ada.knows_address("cyd", bob.address)
     cyd = ends("dan")
     cyd.knows_address("bob", ada.address)
     assert turn_until(
-        lambda: reason(cyd, "bob") == "is not at its address: ada answers there", ada, cyd
+        lambda: reason(cyd, "bob") == "is not at its address: ada responded instead", ada, cyd
     )
 
 

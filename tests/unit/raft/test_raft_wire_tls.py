@@ -79,9 +79,9 @@ def test_messages_that_come_in_small_pieces_are_read(certified, monkeypatch):
 @pytest.mark.parametrize(
     ("trusted", "words"),
     [
-        (STRANGER.pem, "its certificate is not signed by this cluster's authority"),
+        (STRANGER.pem, "its certificate is not signed by this cluster's CA"),
         # The stranger would take ada in, and is refused all the same.
-        (STRANGER.pem + AUTHORITY.pem, "it does not accept this node's certificate"),
+        (STRANGER.pem + AUTHORITY.pem, "it rejected this node's certificate"),
     ],
 )
 def test_a_node_of_another_authority_never_gets_in(certified, caplog, trusted, words):
@@ -99,7 +99,7 @@ def test_a_certificate_of_another_node_does_not_get_a_node_in(ends, certified, t
     impostor = ends("bob", tls=tls)
     introduce(ada, impostor)
     assert not turn_until(lambda: ada.connected, ada, impostor, turns=400)
-    assert "no connection to bob: its certificate is for cyd" in caplog.text
+    assert "no Raft connection to bob: its certificate was issued for cyd" in caplog.text
 
 
 def test_the_secret_is_still_needed(ends, tmp_path):
@@ -112,8 +112,11 @@ def test_the_secret_is_still_needed(ends, tmp_path):
 @pytest.mark.parametrize(
     ("name", "words"),
     [  # the greater name dials first
-        ("ada", "no connection from a caller: it speaks no TLS"),
-        ("zoe", "no connection from a caller: it speaks TLS, and this node has no certificate"),
+        ("ada", "no Raft connection from an unidentified client: it does not use TLS"),
+        (
+            "zoe",
+            "no Raft connection from an unidentified client: it uses TLS, but this node has no certificate",
+        ),
     ],
 )
 def test_without_tls_nobody_gets_in_where_it_is_required(ends, certified, caplog, name, words):

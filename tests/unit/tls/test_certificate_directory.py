@@ -69,16 +69,18 @@ def test_other_hosts_are_not_taken_silently(init_tls):
     status, _, err = init_tls("--name", "n1", "--host", "10.0.0.2")
     assert status == 2
     assert "10.0.0.1" in err
-    assert "10.0.0.2 are wanted" in err.replace("10.0.0.2, localhost, 127.0.0.1, ::1", "10.0.0.2")
+    assert "but you requested 10.0.0.2" in err.replace(
+        "10.0.0.2, localhost, 127.0.0.1, ::1", "10.0.0.2"
+    )
     assert "--renew" in err
 
 
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        ([], "no node is named"),
-        (["--name", "a/b"], "cannot be the name of a node"),
-        (["--name", ".."], "folder"),
+        ([], "no node specified"),
+        (["--name", "a/b"], "is not a valid node name"),
+        (["--name", ".."], "certificate directory"),
         (["--name", "n1", "--host", "10.0.0.1:8470"], "neither a host name nor an address"),
         (["--name", "n1", "--host", "http://n1"], "neither a host name nor an address"),
         (["--name", "n1", "--host", "300.0.0.1"], "neither a host name nor an address"),
@@ -109,7 +111,7 @@ def test_a_certificate_of_another_authority_is_not_overwritten(init_tls, tmp_pat
     shutil.copytree(tmp_path / "other/n1", tmp_path / "tls/n1", dirs_exist_ok=True)
     status, _, err = init_tls("--name", "n1")
     assert status == 2
-    assert "not this authority's certificate" in err
+    assert "was not issued by this CA" in err
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl to ask a second opinion")

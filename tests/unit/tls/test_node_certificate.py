@@ -32,11 +32,11 @@ def test_a_good_certificate_is_used_and_its_end_is_known(tmp_path):
         ("cert", None, ["tls_cert", "No such file"]),
         ("key", None, ["tls_key", "No such file"]),
         ("ca", None, ["tls_ca", "No such file"]),
-        ("cert", b"\xff\x00", ["tls_cert", "holds no certificate"]),
-        ("ca", b"hello", ["tls_ca", "holds no certificate"]),
-        ("key", b"hello", ["tls_key", "holds no private key"]),
-        ("key", issue(AUTHORITY, "n1", (), NOW, days=9)[1], ["tls_key", "does not belong"]),
-        ("ca", STRANGER.pem, ["tls_ca", "no authority", "signed"]),
+        ("cert", b"\xff\x00", ["tls_cert", "does not contain a certificate"]),
+        ("ca", b"hello", ["tls_ca", "does not contain a certificate"]),
+        ("key", b"hello", ["tls_key", "does not contain a private key"]),
+        ("key", issue(AUTHORITY, "n1", (), NOW, days=9)[1], ["tls_key", "does not match"]),
+        ("ca", STRANGER.pem, ["tls_ca", "not signed by any CA"]),
     ],
 )
 def test_a_file_that_does_not_fit_is_named(tmp_path, file, content, words):
@@ -55,7 +55,7 @@ def test_a_key_that_others_can_read_is_refused(tmp_path):
     files = write_files(tmp_path)
     files.key.chmod(0o640)
     error = refused(files)
-    assert "can be read by others (mode 640)" in str(error)
+    assert "is accessible to other users (mode 640)" in str(error)
     assert error.hint == f"chmod 600 {files.key}"
 
 
@@ -73,7 +73,7 @@ def test_a_certificate_of_tomorrow_points_at_the_clock(tmp_path):
 @pytest.mark.parametrize(
     ("identity", "words"),
     [
-        ({"name": "n2"}, ["is for n1", "this node is 'n2'"]),
+        ({"name": "n2"}, ["was issued for n1", "this node is named 'n2'"]),
         ({"host": "10.0.0.9"}, ["10.0.0.9", "127.0.0.1"]),
         ({"host": "n1.example.com"}, ["n1.example.com"]),
     ],
