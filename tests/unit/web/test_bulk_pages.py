@@ -51,7 +51,7 @@ async def test_the_ticked_jobs_are_paused_after_a_page_that_names_them(visitor):
 async def test_all_that_match_means_the_filter_as_it_is_when_the_answer_comes(visitor):
     _, page = await post(visitor, "pause", {"all": "1", "filter.q": "tag:prod"})
     assert "Pause 2 jobs?" in page
-    assert "all that match" in page
+    assert "all jobs matching" in page
     await visitor.office.job("late", tags=["prod"])
     _, page = await post(visitor, "pause", dict(hidden(page)))
     assert "3 jobs were paused" in page
@@ -82,8 +82,8 @@ async def test_each_refusal_is_told_with_its_reason_and_the_others_are_done(visi
     (refused,) = await ids(visitor, "b")
     monkeypatch.setattr(jobs, "pause", pause)
     _, page = await post(visitor, "pause", {"all": "1", "confirmed": "yes"})
-    assert "2 jobs were paused, 1 refused" in page
-    assert "No job" in page or "not exist" in page or "no job" in page
+    assert "2 jobs were paused, 1 failed" in page
+    assert f"&#39;{refused}&#39; not found" in page
 
 
 async def test_spreading_lets_the_hash_choose_the_minute(visitor):
@@ -111,7 +111,7 @@ def test_only_a_plain_minute_is_spread(before, after):
 async def test_nothing_ticked_is_said_and_a_viewer_is_refused(visitor):
     status, page = await post(visitor, "pause", {})
     assert status == 200
-    assert "No job is chosen" in page
+    assert "No jobs selected" in page
     assert (await visitor.get("/jobs/bulk/pause")).headers["Location"] == "/jobs"
     await visitor.post("/logout")
     await visitor.sign_in("viewer")

@@ -40,10 +40,10 @@ async def saved(visitor, answer):
 
 
 async def test_a_calendar_is_made_looked_at_changed_and_deleted(visitor):
-    assert "There are no calendars yet" in await look(visitor, "/calendars")
+    assert "No calendars yet" in await look(visitor, "/calendars")
     await look(visitor, "/calendars/new")
     page = await saved(visitor, await visitor.post("/calendars/new", FIELDS))
-    assert "Jobs do not run in these times." in page
+    assert "Jobs that use this calendar do not run at these times." in page
     here = "/calendar/year%27s%20end"
     page = await look(visitor, f"{here}?month=2026-12")
     assert (page.count("all day"), page.count('class="hit"')) == (5, 5)
@@ -51,20 +51,21 @@ async def test_a_calendar_is_made_looked_at_changed_and_deleted(visitor):
     assert "12-25" in await look(visitor, f"{here}/edit")
     changed = FIELDS | {"kind": "allowed", "times": "09:00-17:00, 22:00-02:00"}
     page = await saved(visitor, await visitor.post(f"{here}/edit", changed))
-    assert "Jobs run in these times only." in page
+    assert "Jobs that use this calendar run only at these times." in page
     assert "00:00 – 02:00" in await look(visitor, f"{here}?month=2027-01")
     await visitor.office.job(calendars=["year's end"])
     await refused(await visitor.post(f"{here}/delete"), 409)
     await visitor.office.services.jobs.patch(ADMIN, "backup", {"calendars": []})
-    assert "is deleted" in await saved(visitor, await visitor.post(f"{here}/delete"))
+    page = await saved(visitor, await visitor.post(f"{here}/delete"))
+    assert "Calendar year&#39;s end deleted." in page
 
 
 @pytest.mark.parametrize(
     ("wrong", "words"),
     [
         ({"dates": "soon"}, "must be a date such as"),
-        ({"timezone": "Mars/Olympus"}, "is not a time zone"),
-        ({"name": "office"}, "a calendar of this name exists already"),
+        ({"timezone": "Mars/Olympus"}, "is not a valid time zone"),
+        ({"name": "office"}, "a calendar with this name already exists"),
         ({"name": ""}, "is empty"),
     ],
 )
@@ -88,21 +89,22 @@ async def test_a_calendar_comes_from_a_file_and_keeps_its_periods(visitor):
     state = visitor.office.replica.state
     typed = {"name": "summer", "kind": "blackout", "timezone": "UTC"}
     page = await refused(await send_file(visitor, b"<html>", typed))
-    assert "line 1: a calendar begins with BEGIN:VCALENDAR" in page
+    assert "line 1: a calendar must begin with BEGIN:VCALENDAR" in page
     page = await refused(await send_file(visitor, b"BEGIN:VCALENDAR\nSUMMARY:\xfc", typed))
-    assert "line 2 is not UTF-8" in page
+    assert "line 2 is not valid UTF-8" in page
     assert "iconv -f windows-1252" in page
     page = await refused(await send_file(visitor, b" " * (3 * 2**20), typed))
-    assert "a.ics is larger than 2 MiB; `croncord calendar import` takes 16" in page
+    assert "a.ics is larger than 2 MiB; use `croncord calendar import` for up to 16 MiB" in page
     assert 'value="summer"' in page
     page = await saved(visitor, await send_file(visitor, FILE.encode(), typed))
     assert 'class="hit"' in page
-    assert "It holds 6 periods of a calendar file." in await look(visitor, "/calendar/summer/edit")
+    page = await look(visitor, "/calendar/summer/edit")
+    assert "This calendar has 6 periods from a calendar file." in page
     await saved(visitor, await visitor.post("/calendar/summer/edit", typed | {"dates": "12-25"}))
     spec = state.calendars["summer"].spec
     assert (len(spec.periods), spec.dates) == (6, ("12-25",))
     page = await refused(await visitor.post("/calendar/summer/edit", typed | {"forget": "true"}))
-    assert "a calendar names dates, weekdays, times or periods" in page
+    assert "a calendar needs at least one of dates, weekdays, times or periods" in page
     typed |= {"dates": "12-25", "forget": "true"}
     await saved(visitor, await visitor.post("/calendar/summer/edit", typed))
     assert state.calendars["summer"].spec.periods == ()
@@ -117,10 +119,10 @@ async def test_a_calendar_is_read_from_an_address(visitor):
         server.body = FILE.encode()
         answer = await visitor.post("/calendars/new", typed | {"value": server.url})
         page = await saved(visitor, answer)
-    assert "each hour, last" in page
+    assert "fetched hourly, last fetched" in page
     assert "secret-path" not in page + await look(visitor, "/calendars")
     page = await saved(visitor, await visitor.post("/calendar/summer/edit", typed))
-    assert "each hour, last" in page
+    assert "fetched hourly, last fetched" in page
 
 
 async def test_viewers_look_and_change_nothing(office):

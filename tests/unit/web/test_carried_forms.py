@@ -46,12 +46,12 @@ async def test_what_was_typed_is_sent_after_signing_in_again(visitor):
     page = await answer.text()
     assert answer.status == 401
     check_html(page)
-    assert "Sign in to go on" in page
+    assert "Sign in to continue" in page
     wrong = await visitor.post(
         "/login", [*fields_of(page, "/login"), ("name", "the-operator"), ("password", "x")]
     )
     page = await wrong.text()
-    assert (wrong.status, "wrong" in page) == (401, True)
+    assert (wrong.status, "Incorrect username or password" in page) == (401, True)
     right = await visitor.post(
         "/login", [*fields_of(page, "/login"), ("name", "the-operator"), ("password", PASSWORD)]
     )
@@ -98,7 +98,7 @@ async def test_a_secret_value_and_a_file_for_a_run_are_asked_for_again(visitor):
     sent = fields_of(await answer.text(), "/jobs/load/run")
     answer = await visitor.client.post("/jobs/load/run", data=sent, allow_redirects=False)
     page = await answer.text()
-    assert (answer.status, page.count("was not kept: give it again")) == (
+    assert (answer.status, page.count("was not preserved during sign-in; enter it again")) == (
         422,
         4,
     )  # each with a link

@@ -69,13 +69,13 @@ def test_a_meter_warns_before_it_is_full(share, tone, width):
 @pytest.mark.parametrize(
     ("voters", "answering", "needed", "sentence"),
     [
-        (1, 1, 1, "A cluster of one: if this machine stops, nothing runs."),
-        (3, 3, 2, "The cluster survives the loss of 1 more."),
-        (3, 2, 2, "If one more voter fails, nothing new starts."),
-        (3, 1, 2, "2 voters are needed for a majority and 1 answer."),
-        (4, 4, 3, "The cluster survives the loss of 1 more."),
-        (5, 5, 3, "The cluster survives the loss of 2 more."),
-        (2, 2, 2, "If one more voter fails, nothing new starts."),
+        (1, 1, 1, "The cluster has a single voter. If it fails, no new runs start."),
+        (3, 3, 2, "The cluster can tolerate 1 voter failure."),
+        (3, 2, 2, "If one more voter fails, no new runs start."),
+        (3, 1, 2, "A quorum needs 2 voters, with only 1 reachable now."),
+        (4, 4, 3, "The cluster can tolerate 1 voter failure."),
+        (5, 5, 3, "The cluster can tolerate 2 voter failures."),
+        (2, 2, 2, "If one more voter fails, no new runs start."),
     ],
 )
 def test_the_arithmetic_of_a_majority(voters, answering, needed, sentence):

@@ -25,7 +25,7 @@ async def test_a_viewer_sees_collisions_without_the_button(visitor):
         await visitor.office.job(name, schedule="0 3 * * *")
     await visitor.sign_in("viewer")
     page = await visitor.text("/day")
-    assert "Many at once" in page
+    assert "Busiest minutes" in page
     assert "Spread" not in page
 
 

@@ -8,8 +8,8 @@ from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 from yarl import URL
 
 FRAME_BUTTONS = {
-    *("System", "Light", "Dark", "Job", "Mine", "UTC", "On", "Off", "Sign out", "Find"),
-    *("List the shortcuts", "Close"),
+    *("System", "Light", "Dark", "Job", "Local", "UTC", "On", "Off", "Sign out", "Search"),
+    *("Find", "Show shortcuts", "Show updated list", "Close"),
 }
 
 
@@ -62,7 +62,7 @@ async def test_a_wrong_password_says_so_and_keeps_the_name(visitor):
     answer = await visitor.post("/login", name="ada", password="wrong")
     assert (answer.status, "WWW-Authenticate" in answer.headers) == (401, True)
     page = await answer.text()
-    assert "The name or the password is wrong." in page
+    assert "Incorrect username or password." in page
     assert 'value="ada"' in page
 
 
@@ -103,14 +103,14 @@ async def test_the_set_up_link_makes_the_first_admin_once(visitor):
     link = await visitor.office.services.access.make_link(None, "setup")
     page = await visitor.text(f"/setup?token={link}")
     check_html(page)
-    assert "Create the account" in page
+    assert "Create account" in page
     answer = await visitor.post("/setup", token=link, name="ada", password="short")
     assert answer.status == 422
     assert 'value="ada"' in await answer.text()
     answer = await visitor.post("/setup", token=link, name="ada", password=PASSWORD)
     assert (answer.status, answer.headers["Location"]) == (303, "/")
     assert "Welcome, ada" in await visitor.text("/")
-    assert "used already" in await visitor.text(f"/setup?token={link}", status=404)
+    assert "already used" in await visitor.text(f"/setup?token={link}", status=404)
 
 
 async def test_a_sign_in_link_is_used_up_by_its_button_not_by_being_looked_at(visitor):
@@ -150,4 +150,4 @@ async def test_a_viewer_sees_no_button_that_would_be_refused(visitor):
         assert buttons <= FRAME_BUTTONS, path
     answer = await visitor.get("/jobs/new")
     assert answer.status == 403
-    assert "needs the role operator" in await answer.text()
+    assert "requires the operator role" in await answer.text()

@@ -36,15 +36,15 @@ async def test_only_admins_drill_and_nobody_alone(visitor):
     check_html(page)
     answer = await visitor.post("/cluster/drill")
     assert answer.status == 409
-    assert "there is no other node to lead" in (await answer.text()).lower()
+    assert "there is no other voter to transfer leadership to" in (await answer.text()).lower()
 
 
 async def test_the_report_tells_the_ticks_of_its_minute(visitor):
     await visitor.sign_in()
     page = await visitor.text("/cluster/drill?since=2026-01-01T00:00:00Z&from=n9&term=3")
     check_html(page)
-    assert "Leadership went from n9 (term 3) to n1" in page
-    assert "No schedule had a tick." in page
+    assert "Leadership moved from n9 (term 3) to n1" in page
+    assert "No runs were scheduled during the drill." in page
     await visitor.text("/cluster/drill?since=soon", status=422)
 
 

@@ -11,7 +11,7 @@ async def test_a_few_letters_lead_to_jobs_pages_nodes_and_runs(visitor):
     assert 'href="/jobs/nightly%20backup"' in page.split("data-found", 2)[1]
     assert 'href="/nodes#node-n2"' in await visitor.text("/find?q=n2")
     assert f'href="/runs/{run}"' in await visitor.text(f"/find?q={run}")
-    assert "Nothing is called like that." in await visitor.text("/find?q=zzz")
+    assert "No matches." in await visitor.text("/find?q=zzz")
 
 
 async def test_more_jobs_than_are_shown_are_one_link_away(visitor):

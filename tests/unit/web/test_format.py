@@ -66,8 +66,8 @@ def test_sizes_are_decimal(size, words):
 @pytest.mark.parametrize(
     ("code", "number", "words"),
     [(0, None, "success"), (1, None, "general error"), (127, None, "command not found"),
-     (126, None, "found, but not executable"), (137, None, "ended by SIGKILL, often out of memory"),
-     (143, None, "ended by SIGTERM"), (None, 15, "ended by SIGTERM"), (None, 63, "ended by signal 63"),
+     (126, None, "command not executable"), (137, None, "terminated by SIGKILL, often out of memory"),
+     (143, None, "terminated by SIGTERM"), (None, 15, "terminated by SIGTERM"), (None, 63, "terminated by signal 63"),
      (None, None, ""), (3, None, ""), (200, None, "")],
 )  # fmt: skip
 def test_exit_codes_speak(code, number, words):

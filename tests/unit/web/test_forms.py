@@ -74,10 +74,10 @@ async def test_files_share_their_room_and_of_a_larger_one_the_size_is_known(read
 @pytest.mark.parametrize(
     ("data", "kind", "words"),
     [
-        (form(("a", "1" * 60), ("b", "2" * 41)), TooLarge, "what was typed"),
+        (form(("a", "1" * 60), ("b", "2" * 41)), TooLarge, "the text in the form"),
         (form(*[("a", "")] * 4), TooLarge, "more than 3 fields"),
         (form(f=b"1" * 1001), TooLarge, "the form is larger"),
-        (b"--y", Malformed, "cannot be read"),
+        (b"--y", Malformed, "cannot parse the form"),
         (b"--x\r\n\r\nnameless\r\n--x--\r\n", Malformed, "no name"),
         (b'--x\r\nContent-Disposition: form-data; name="a"\r\n\r\n\xff\r\n--x--\r\n', Malformed, "utf-8"),
     ],

@@ -79,7 +79,7 @@ async def test_health_is_told_under_any_name(door):
 async def test_pages_of_others_reach_nothing(door, origin, method):
     headers = {"Host": "localhost:8471", "Origin": origin}
     status, body = await door.problem(method, JOBS, headers=headers)
-    assert (status, "are refused" in body["detail"]) == (403, True)
+    assert (status, "are not allowed" in body["detail"]) == (403, True)
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ async def test_a_pasted_crontab_is_looked_at_chosen_from_and_made(visitor):
     typed = {"text": CRONTAB.replace("\n", "\r\n"), "user": "ada", "timezone": "Europe/Berlin"}
     page = await (await visitor.post("/jobs/import", typed)).text()
     check_html(page)
-    assert "The crontab of ada, read as Debian&#39;s cron reads it." in page
+    assert "Crontab of ada, parsed with the rules of Debian&#39;s cron." in page
     assert "At 02:30" in page
     assert re.search(r"02:30 CES?T", page)
     assert "is not between" in page
@@ -101,13 +101,14 @@ async def test_an_edited_crontab_changes_its_jobs_and_deletes_only_what_is_chose
 
 async def test_jobs_stay_on_the_machine_that_their_crontab_is_from(office):
     text = "@reboot root /opt/warm.sh\n5 4 * * * ada /opt/a.sh\n"
-    assert "say which node that is" in (await took(office, text, dry_run=True))["line 1"].refused
+    found = await took(office, text, dry_run=True)
+    assert "specify the node that the crontab comes from" in found["line 1"].refused
     found = await took(office, text, node="n1")
     assert [(it.user, it.where) for it in found.values()] == [("root", "n1"), ("ada", "n1")]
-    assert found["crontab-warm"].when == "When its machine has started"
+    assert found["crontab-warm"].when == "When its host boots"
     again = await took(office, "5 5 * * * ada /opt/b.sh\n", node="n1", kind="system-crontab")
     assert again["crontab-a"].change == "unchanged"  # it may be from another crontab without a name
-    with pytest.raises(Invalid, match="no node is named 'n9'"):
+    with pytest.raises(Invalid, match="node 'n9' not found"):
         await took(office, text, node="n9")
 
 
@@ -125,10 +126,10 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
         True,
     )
     assert found["sweep"].next == found["sweep"].old_next
-    assert "its executor is http" in found["call"].refused
+    assert "the job uses the executor http" in found["call"].refused
     found = await took(office, TOML)
     assert found["report"].done
-    assert "its script is in another file" in found["beside"].refused
+    assert "`script_file` is not supported here" in found["beside"].refused
     assert names(office) == {"sweep", "report"}
 
 
@@ -136,12 +137,12 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
     ("text", "words"),
     [
         (" \n", "is empty"),
-        ("5 4 * * * true\n" * (JOBS_MAX + 1), f"it has {JOBS_MAX + 1:,} lines; at most"),
-        ("jobs:\n  - name: a\n", "it is YAML, which is read on the command line only"),
-        ('{"jobs": [', "is not JSON"),
+        ("5 4 * * * true\n" * (JOBS_MAX + 1), f"the input has {JOBS_MAX + 1:,} lines; the limit"),
+        ("jobs:\n  - name: a\n", "YAML job files are supported only by the CLI"),
+        ('{"jobs": [', "is not valid JSON"),
         ("[" * 100_000, "nested too deeply"),
-        ("[[jobs]]\nname = 'a'\nname = 'b'\n", "is not TOML"),
-        ('{"rows": 5}', "describes no jobs"),
+        ("[[jobs]]\nname = 'a'\nname = 'b'\n", "is not valid TOML"),
+        ('{"rows": 5}', "defines no jobs"),
     ],
 )
 async def test_what_cannot_be_read_is_refused_with_its_reason(office, text, words):

@@ -117,7 +117,7 @@ async def test_an_address_ends(door, end):
         if end == "job made anew":
             await door.office.job("deploy")
     status, told = await start(door, path)
-    assert (status, told["detail"]) == (404, "there is no such address")
+    assert (status, told["detail"]) == (404, "unknown webhook or ping URL")
     assert not door.office.replica.state.addresses
 
 
@@ -230,7 +230,7 @@ async def test_a_form_brings_files_and_values(door):
     status, told = await start(door, path, data=b"which\n")
     assert (status, told["errors"][0]["message"]) == (
         422,
-        "the job asks for several files: send a form with REPORT and OTHER",
+        "the job has several file parameters; send a multipart form with REPORT and OTHER",
     )
 
 

@@ -232,7 +232,7 @@ def test_an_uploaded_file_wins_and_its_windows_marks_are_told():
     assert typed.get("script") == "#!/usr/bin/env python3\nprint(1)\n"
     assert typed.notes == [
         "The byte order mark at the start of job.py was removed.",
-        "2 Windows line ends (CRLF) of job.py became LF.",
+        "2 Windows line endings (CRLF) in job.py were converted to LF.",
     ]
 
 
@@ -240,21 +240,24 @@ def test_a_utf16_file_is_read_and_told():
     typed = Typed()
     take_file(typed, "echo ä\r\n".encode("utf-16"), "x.sh")
     assert typed.get("script") == "echo ä\n"
-    assert typed.notes[0] == "x.sh was UTF-16 and is kept as UTF-8."
+    assert typed.notes[0] == "x.sh was converted from UTF-16 to UTF-8."
 
 
 def test_a_file_with_mixed_line_ends_is_kept_and_told():
     typed = Typed()
     take_file(typed, b"a\r\nb\n", "x.sh")
     assert typed.get("script") == "a\r\nb\n"
-    assert "others in LF" in typed.notes[0]
+    assert "mixes CRLF and LF" in typed.notes[0]
 
 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"ok\n\xe4\n", "x.sh: line 2 is not UTF-8, but probably Windows-1252 or Latin-1. Save"),
-        (b"a\nb\0\n", "x.sh: line 2 holds characters that no text has. Is"),
+        (
+            b"ok\n\xe4\n",
+            "x.sh: line 2 is not valid UTF-8 (it looks like Windows-1252 or Latin-1). Save",
+        ),
+        (b"a\nb\0\n", "x.sh: line 2 contains binary data. Check"),
     ],
 )
 def test_a_file_that_is_not_text_is_refused_with_its_line(data, message):

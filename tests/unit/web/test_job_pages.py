@@ -37,17 +37,17 @@ async def test_a_job_is_created_started_paused_resumed_killed_and_deleted_withou
     assert "Running" in await visitor.text(run)
     assert (await visitor.post(f"{run}/kill")).headers["Location"] == run
     page = await visitor.text(run)
-    assert "Kill asked for" in page
-    assert "waiting for the proof" in page
+    assert "Kill requested" in page
+    assert "waiting for the node to confirm" in page
     await visitor.office.finish(run.removeprefix("/runs/"), "killed", signal=15)
     page = await visitor.text(run)
-    assert "no process is left" in page
-    assert "ended by SIGTERM" in page
+    assert "no processes remain" in page
+    assert "terminated by SIGTERM" in page
 
     assert (await visitor.post("/jobs/a%20b/pause", next="/jobs?q=a")).headers[
         "Location"
     ] == "/jobs?q=a"
-    assert "is paused" in await visitor.text("/jobs?q=a")
+    assert "Job a b paused." in await visitor.text("/jobs?q=a")
     await visitor.post("/jobs/a%20b/resume")
     assert (await visitor.post("/jobs/a%20b/delete")).headers["Location"] == "/jobs"
     assert "No jobs yet" in await visitor.text("/jobs")
@@ -96,7 +96,8 @@ async def test_an_uploaded_file_wins_over_the_text_box(visitor):
     assert answer.status == 303, await answer.text()
     job = await visitor.office.services.jobs.get(ADMIN, "up")
     assert job["script"] == "#!/usr/bin/env python3\nprint('file')\n"
-    assert "2 Windows line ends (CRLF) of job.py became LF." in await visitor.text("/jobs/up")
+    page = await visitor.text("/jobs/up")
+    assert "2 Windows line endings (CRLF) in job.py were converted to LF." in page
 
 
 async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(visitor):
@@ -109,7 +110,7 @@ async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(visitor):
     answer = await visitor.client.post("/jobs/new", data=form, allow_redirects=False)
     page = await answer.text()
     assert answer.status == 422
-    assert "job.sh: line 2 is not UTF-8" in page
+    assert "job.sh: line 2 is not valid UTF-8" in page
     assert 'value="up"' in page
 
 
@@ -185,7 +186,7 @@ async def test_the_preview_tells_times_words_and_what_is_wrong(visitor):
     page = await visitor.text("/jobs/preview?schedule=@daily%0A0+99+*+*+*&timezone=UTC")
     assert "At 00:00 every day." in page
     assert 'data-problem="schedule"' in page
-    assert "Type a schedule" in await visitor.text("/jobs/preview")
+    assert "Enter a schedule" in await visitor.text("/jobs/preview")
 
 
 async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):
@@ -199,7 +200,7 @@ async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):
     overview = await visitor.text("/")
     assert '<span class="sub">sooner</span>' in overview
     preview = await visitor.text("/jobs/preview?schedule=59+23+*+*+*&calendars=freeze")
-    assert preview.count("not then: freeze") == 3
+    assert preview.count("skipped: freeze") == 3
 
 
 async def test_a_check_saves_nothing(visitor):
@@ -207,7 +208,7 @@ async def test_a_check_saves_nothing(visitor):
     answer = await visitor.post(
         "/jobs/check", name="x", schedule="@daily", script="true", timezone="UTC"
     )
-    assert "Nothing wrong was found" in await answer.text()
+    assert "The job is valid." in await answer.text()
     answer = await visitor.post("/jobs/check", name="", schedule="nope", script="true")
     page = await answer.text()
     assert 'id="f-name-error"' in page
@@ -222,7 +223,7 @@ async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(visitor
     typed = {"name": "sweep", "schedule": "0 25", "script": "echo '<new>'", "owner": "ops"}
     page = await (await visitor.post("/jobs/try?job=sweep", typed)).text()
     check_html(page)
-    assert "nothing is saved yet" in page
+    assert "The test run has started. The job is not saved yet." in page
     assert "echo &#39;&lt;new&gt;&#39;" in page
     assert 'value="ops"' in page
     (run,) = office.replica.state.open_runs.values()
@@ -231,12 +232,12 @@ async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(visitor
     assert (tried.script, tried.environment) == ("echo '<new>'", {"DAYS": "7"})
     assert (await office.services.jobs.get(ADMIN, "sweep"))["version"] == 1
     await office.launch(run.id)
-    assert '<span class="soft">trial</span>' in await visitor.text("/runs")
+    assert '<span class="soft">test run</span>' in await visitor.text("/runs")
     await office.finish(run.id)
-    assert "as a trial" in await visitor.text(f"/runs/{run.id}")
+    assert "as a test run" in await visitor.text(f"/runs/{run.id}")
 
     page = await refused(await visitor.post("/jobs/try", script="", timeout_seconds="soon"))
-    assert "Not tried" in page
+    assert "Test run not started" in page
     assert 'id="f-timeout-seconds-error"' in page
 
 
@@ -264,7 +265,7 @@ async def test_a_filter_that_finds_nothing_tells_which_term_shuts_jobs_out(visit
     await visitor.office.job("backup", tags=["prod"])
     await visitor.sign_in()
     page = await visitor.text("/jobs?q=backup+tag:dev")
-    assert "No job matches" in page
+    assert "No jobs match" in page
     assert 'href="/jobs?q=backup">without tag:dev: 1 job<' in page
     assert "without backup" not in page
     assert "is not one of" in await visitor.text("/jobs?state=odd")
@@ -277,15 +278,17 @@ async def test_the_preview_advises_to_spread_what_begins_together_with_many_othe
         await visitor.office.job(f"job-{number}", schedule="0 0 * * *")
     await visitor.sign_in()
     page = await visitor.text("/jobs/preview?schedule=0+0+*+*+*&timezone=UTC")
-    assert "30 launches are planned for that minute. <code>H 0 * * *</code>" in page
-    assert "are planned" not in await visitor.text("/jobs/preview?schedule=7+0+*+*+*&timezone=UTC")
-    assert "are planned" not in await visitor.text("/jobs/preview?schedule=@daily&timezone=UTC")
+    assert "30 runs are already scheduled for that minute." in page
+    assert "To spread the load, use <code>H 0 * * *</code>" in page
+    for schedule in ("7+0+*+*+*", "@daily"):
+        page = await visitor.text(f"/jobs/preview?schedule={schedule}&timezone=UTC")
+        assert "already scheduled" not in page, schedule
 
 
 async def test_a_job_is_copied_saved_and_run_with_one_button(visitor):
     await visitor.office.job("backup", schedule="17 4 * * *", tags=["prod"])
     await visitor.sign_in("operator")
-    copy = re.search(r'href="(/jobs/new[^"]+)">Copy', await visitor.text("/jobs/backup"))[1]
+    copy = re.search(r'href="(/jobs/new[^"]+)">Duplicate', await visitor.text("/jobs/backup"))[1]
     form = await visitor.text(copy)
     assert 'name="name" value=""' in form
     assert "17 4 * * *</textarea>" in form
@@ -293,15 +296,15 @@ async def test_a_job_is_copied_saved_and_run_with_one_button(visitor):
         "/jobs/new", name="again", schedule="@daily", script="x", then="run"
     )
     run = await visitor.text(answer.headers["Location"])
-    assert "again is saved, and this is its first run." in run
+    assert "Job again saved. This is its first run." in run
 
 
 async def test_the_preview_tells_which_nodes_match_now(visitor):
     await visitor.sign_in("operator")
     path = "/jobs/preview?schedule=@daily&timezone=UTC"
-    assert "2 of 2 nodes match now: n1, n2." in await visitor.text(path)
-    assert "1 of 2 nodes matches now: n2." in await visitor.text(f"{path}&target.nodes=n2")
-    assert "its runs would be missed" in await visitor.text(f"{path}&target.labels=gpu%3Dyes")
+    assert "2 of 2 nodes match: n1, n2." in await visitor.text(path)
+    assert "1 of 2 nodes matches: n2." in await visitor.text(f"{path}&target.nodes=n2")
+    assert "the job's runs would be missed" in await visitor.text(f"{path}&target.labels=gpu%3Dyes")
 
 
 async def test_the_states_above_the_list_count_jobs_whichever_is_chosen(visitor):
@@ -312,7 +315,7 @@ async def test_the_states_above_the_list_count_jobs_whichever_is_chosen(visitor)
     for path in ("/jobs", "/jobs?state=failed"):
         chips = re.search(r'aria-label="State">(.*?)</nav>', await visitor.text(path), re.DOTALL)[1]
         words = [re.sub(r"<[^>]+>", "", chip) for chip in chips.split("</a>")]
-        assert [word for word in words if word] == ["All 3", "Waiting 2", "Failed 1"]
+        assert [word for word in words if word] == ["All 3", "Queued or not run yet 2", "Failed 1"]
 
 
 async def test_the_form_of_a_job_declares_what_it_asks_for(visitor):
@@ -341,21 +344,21 @@ async def test_the_form_of_a_job_declares_what_it_asks_for(visitor):
 async def test_a_job_after_another_without_newer_fields_has_its_page(visitor):
     await visitor.sign_in("viewer")
     await visitor.office.job("load", after=[{"job": "extract"}])
-    assert "Runs after" in await visitor.text("/jobs/load")
+    assert "Depends on" in await visitor.text("/jobs/load")
 
 
 async def test_a_second_person_approves_a_run_on_its_page(visitor):
     await visitor.office.job("load", approver="operator")
     runs = [(await visitor.office.run("load"))["id"] for _ in range(2)]
     await visitor.sign_in("operator")
-    assert (await visitor.text("/")).count("Waits for your approval") == 2
+    assert (await visitor.text("/")).count("Waiting for your approval") == 2
     page = await visitor.text(f"/runs/{runs[0]}")
     check_html(page)
-    assert "It will not start." in page
+    assert "A rejected run never starts." in page
     await visitor.post(f"/runs/{runs[0]}/approve")
     await visitor.post(f"/runs/{runs[1]}/refuse", note="not today")
-    assert "Waits for" not in await visitor.text("/")
+    assert "Waiting for" not in await visitor.text("/")
     assert "not today" in await visitor.text(f"/runs/{runs[1]}")
     own = await visitor.post("/jobs/load/run")
     page = await visitor.text(own.headers["Location"])
-    assert "Another operator of the job has to approve it." in page
+    assert "Another operator with access to this job must approve the run." in page

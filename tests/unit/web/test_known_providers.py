@@ -58,7 +58,7 @@ async def test_without_a_signing_key_it_says_to_choose_one(company):
     company.sign = lambda claims: jwt.encode(claims, CLIENT_SECRET * 2, "HS256")
     async with visiting_staff(company, oidc_issuer=company.issuer, **settings) as visitor:
         status, page = await come_in(visitor)
-        assert (status, "Choose a signing key" in page) == (401, True)
+        assert (status, "Configure a signing key" in page) == (401, True)
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ async def test_without_a_leader_every_page_is_shown_and_says_so(leaderless, path
     page = await leaderless.text(path)
     check_html(page)
     assert "No leader since" in page
-    assert "changes are refused" in page
+    assert "changes are rejected" in page
 
 
 async def test_without_a_leader_a_form_keeps_everything_and_can_be_sent_again(leaderless):
@@ -50,7 +50,7 @@ async def test_without_a_leader_no_page_keeps_a_secret(leaderless):
     answer = await leaderless.post("/settings/secrets", name="DB", value="hush-hush")
     page = await answer.text()
     assert (answer.status, "hush-hush" in page) == (503, False)
-    assert "Go back in your browser to send it again." in page
+    assert "Go back in your browser to resubmit the form." in page
 
 
 async def test_without_a_leader_a_button_can_be_pressed_again(leaderless):

@@ -35,9 +35,9 @@ async def test_lines_are_numbered_from_the_first_and_lead_to_what_is_before_and_
     assert (shown(page)[0], shown(page)[-1]) == (4001, 6000)
     page = await visitor.text(link(page, "Load earlier lines"))
     assert (shown(page)[0], shown(page)[-1]) == (2001, 4000)
-    page = await visitor.text(link(page, "Later lines"))
+    page = await visitor.text(link(page, "Load later lines"))
     assert (shown(page)[0], shown(page)[-1]) == (4001, 6000)
-    page = await visitor.text(link(page, "From the beginning"))
+    page = await visitor.text(link(page, "Go to start"))
     assert (shown(page)[0], shown(page)[-1]) == (1, 2000)
     assert "Load earlier lines" not in page
 
@@ -45,19 +45,19 @@ async def test_lines_are_numbered_from_the_first_and_lead_to_what_is_before_and_
 async def test_finding_goes_through_all_lines_without_minding_case_or_colours(visitor):
     page = await visitor.text(f"/runs/{visitor.run}?find=needle")
     check_html(page)
-    assert "Line 500 is 1 of 6 with" in page
+    assert 'Match 1 of 6 for <strong class="wrap">needle</strong> (line 500)' in page
     assert shown(page)[0] == 497
     assert page.count('class="hit"') == 2, "the marked lines of this window: 500, 1500"
     page = await visitor.text(link(page, "Next"))
-    assert "Line 1,500 is 2 of 6 with" in page
+    assert 'Match 2 of 6 for <strong class="wrap">needle</strong> (line 1,500)' in page
     page = await visitor.text(link(page, "Previous"))
-    assert "Line 500 is 1 of 6 with" in page
+    assert 'Match 1 of 6 for <strong class="wrap">needle</strong> (line 500)' in page
 
 
 async def test_what_is_not_there_is_said_and_the_end_is_shown(visitor):
     page = await visitor.text(f"/runs/{visitor.run}?find=<none>")
     check_html(page)
-    assert "No line has <strong" in page
+    assert "No matches for <strong" in page
     assert "&lt;none&gt;" in page
     assert shown(page)[-1] == LINES
 

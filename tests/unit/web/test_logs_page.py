@@ -30,7 +30,7 @@ async def test_hits_come_newest_run_first_and_lead_to_their_lines(visitor):
     page = await visitor.text("/logs?q=error%3A")
     check_html(page)
     assert page.index("again") < page.index("&lt;disk&gt; full")
-    assert "2 outputs searched" in page
+    assert "2 logs searched" in page
     assert "<mark>error:</mark> &lt;disk&gt; full" in page
     newest, oldest = links(page)
     assert newest.startswith(f"/runs/{visitor.newer}?")
@@ -71,7 +71,7 @@ async def test_text_job_node_stream_and_time_narrow_it(visitor):
         page = await visitor.text(f"/logs?{query}")
         check_html(page)
         assert len(links(page)) == hits, query
-        assert ("No line matches." in page) == (hits == 0), query
+        assert ("No matching lines." in page) == (hits == 0), query
 
 
 async def test_one_run_its_job_and_everything_are_a_click_apart(visitor):
@@ -82,17 +82,17 @@ async def test_one_run_its_job_and_everything_are_a_click_apart(visitor):
     assert re.findall(r">([^<\n]+)</a>", chips) == [
         "This run",
         "All runs of backup",
-        "Everything",
+        "All jobs",
     ]
     everything = unescape(re.findall('href="([^"]+)"', chips)[-1])
     assert len(links(await visitor.text(everything))) == 2
 
 
 WRONG = {
-    "q=(&regex=true": "is no regular expression",
-    f"q={'x' * 501}": "must be 1 to 500 characters",
+    "q=(&regex=true": "is not a valid regular expression",
+    f"q={'x' * 501}": "must be a single line of 1 to 500 characters",
     "q=x&since=soon": "is not a time such as 2027-01-31",
-    "q=x&cursor=nonsense": "is not one that a search gave",
+    "q=x&cursor=nonsense": "is not a valid search cursor",
 }
 
 
@@ -107,7 +107,7 @@ async def test_what_is_wrong_is_said_and_what_was_typed_stays(visitor):
 async def test_a_run_that_nobody_knows_is_a_page_too(visitor):
     page = await visitor.text(f"/logs?q=x&run={'0' * 24}", status=404)
     check_html(page)
-    assert "No run has the id" in page
+    assert f"Run &#39;{'0' * 24}&#39; not found" in page
 
 
 async def test_more_hits_than_a_page_go_on_and_none_is_told_twice(visitor):
@@ -127,7 +127,7 @@ async def test_a_node_that_is_down_is_named(visitor, office):
     await office.do(MarkNodes(at=at, term=term, down=("n2",)))
     page = await visitor.text("/logs?q=error")
     check_html(page)
-    assert "n2 did not answer." in page
+    assert "n2 did not respond." in page
 
 
 async def test_the_line_is_found_among_two_streams_that_end_anywhere(visitor, office):
@@ -152,4 +152,4 @@ async def test_the_line_is_found_among_two_streams_that_end_anywhere(visitor, of
 async def test_the_form_alone_says_what_it_does(visitor):
     page = await visitor.text("/logs")
     check_html(page)
-    assert "Every line that any job wrote" in page
+    assert "Search the logs of all runs" in page

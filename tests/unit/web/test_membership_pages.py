@@ -3,7 +3,7 @@ from page_visitor import check_html
 
 async def test_an_admin_gets_the_command_for_a_new_machine_once(visitor):
     await visitor.sign_in()
-    assert "Add a machine" in await visitor.text("/cluster")
+    assert "Add node" in await visitor.text("/cluster")
     page = await (await visitor.post("/cluster/join-token")).text()
     check_html(page)
     assert "CRONCORD_JOIN_TOKEN=join_" in page
@@ -25,7 +25,7 @@ async def test_nobody_else_adds_or_removes_machines(visitor, office):
     await visitor.sign_in("operator")
     for page in ("/nodes", "/cluster"):
         text = await visitor.text(page)
-        assert "Add a machine" not in text
+        assert "Add node" not in text
         assert "/remove" not in text
     for path in ("/nodes/n2/remove", "/cluster/join-token"):
         assert (await visitor.post(path)).status == 403

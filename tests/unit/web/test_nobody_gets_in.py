@@ -24,8 +24,8 @@ ROLES = {"viewer": 0, "operator": 1, "admin": 2}
 def operations():
     for path, methods in DOCUMENT["paths"].items():
         for method, operation in methods.items():
-            told = re.search(r"role (\w+)", operation.get("description", ""))
-            if told:
+            if operation.get("security") != []:
+                told = re.search(r"Requires the (\w+) role", operation["description"])
                 yield pytest.param(method.upper(), path, told[1], id=f"{method.upper()} {path}")
 
 

@@ -39,8 +39,8 @@ async def test_five_hundred_nodes_are_found_filtered_and_paged_by_links(visitor,
     assert rows(await visitor.text("/nodes?q=WEB-49+0.1.0")) == [
         f"web-{number}.fra.shop.example" for number in (492, 495, 498)
     ]
-    assert "No node matches." in await visitor.text("/nodes?role=worker")
-    assert "&#39;rack&#39; is not KEY=VALUE" in await visitor.text("/nodes?label=rack")
+    assert "No nodes match." in await visitor.text("/nodes?role=worker")
+    assert "&#39;rack&#39; is not in KEY=VALUE format" in await visitor.text("/nodes?label=rack")
 
 
 async def test_nodes_are_counted_by_label_role_and_version(visitor, office):

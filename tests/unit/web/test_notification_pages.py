@@ -34,7 +34,7 @@ async def test_a_channel_is_set_tested_and_deleted(visitor):
     state = visitor.office.replica.state
     page = await visitor.text(HERE)
     check_html(page)
-    assert "nobody is told anything" in page
+    assert "Add a channel to receive notifications." in page
     page = await refused(await visitor.post(f"{HERE}/channels", CHANNEL | {"to": "a b"}))
     assert 'value="chat"' in page
     assert "very-secret" not in page
@@ -44,7 +44,7 @@ async def test_a_channel_is_set_tested_and_deleted(visitor):
     await visitor.office.job(notify={"channels": ["chat"]})
     await refused(await visitor.post(f"{HERE}/channels/chat/delete"), 409)
     page = await done(visitor, await visitor.post(f"{HERE}/channels/chat/test"))
-    assert "a test: notices arrive here" in page
+    assert "this is a test notification" in page
     await visitor.office.services.jobs.patch(ADMIN, "backup", {"notify": None})
     await done(visitor, await visitor.post(f"{HERE}/channels/chat/delete"))
     assert not state.channels
@@ -54,7 +54,7 @@ async def test_a_channel_is_set_tested_and_deleted(visitor):
 @pytest.mark.parametrize(
     ("attempt", "status", "told"),
     [
-        ({"answer": "200 ok"}, 303, "chat took the test: 200 ok"),
+        ({"answer": "200 ok"}, 303, "Test notification delivered to chat: 200 ok"),
         ({"error": "answered 404: no_service"}, 409, "answered 404: no_service"),
     ],
 )
@@ -174,7 +174,7 @@ async def test_the_editor_of_a_job_has_it_all(visitor):
     assert spec.notify.too_long_seconds == 600
     page = await visitor.text("/jobs/backup")
     check_html(page)
-    assert "a success every" in page
+    assert "if no run succeeds for" in page
     form = [pair for pair in form if not pair[0].startswith(("notify", "expect", "version"))]
     form += [("expect_within_seconds", ""), ("notify.too_long_seconds", ""), ("version", "2")]
     assert (await visitor.post("/jobs/backup/edit", form)).status == 303

@@ -25,12 +25,12 @@ async def test_a_job_that_failed_needs_attention_until_it_succeeds(visitor):
     await visitor.sign_in()
     page = await visitor.text("/")
     check_html(page)
-    assert "1 job needs a look" in page
+    assert "1 job needs attention" in page
     assert "Failed exit 1 – general error" in card(page, "Needs attention")
     await visitor.office.ran("crm")
     page = await visitor.text("/")
-    assert "All is well" in page
-    assert "Succeeded since: crm (1 failed)" in card(page, "Needs attention")
+    assert "Healthy" in page
+    assert "Recovered: crm (1 failed)" in card(page, "Needs attention")
 
 
 async def test_what_runs_longer_than_usual_is_marked():
@@ -43,7 +43,7 @@ async def test_what_runs_longer_than_usual_is_marked():
         await office.launch(run["id"])
         async with visiting(office) as visitor:
             await visitor.sign_in()
-            assert "over" not in card(await visitor.text("/"), "Running now")
+            assert "slow" not in card(await visitor.text("/"), "Running now")
             await office.clock.advance(90)
             words = "went on for over 90 s; 10 of the last 12 took 1 s"
             found = UnusualRun(run_id=run["id"], text=words)
@@ -51,9 +51,9 @@ async def test_what_runs_longer_than_usual_is_marked():
             await office.do(RaiseAlarms(at=at, by="node:n1", term=term, unusual=(found,)))
             shown = card(await visitor.text("/"), "Running now")
             assert words in shown
-            assert "over 1 min 30 s" in shown
+            assert "slow 1 min 30 s" in shown
             assert f"unusual: {words}" in await visitor.text("/runs")
-            assert "usually 0 ms" in await visitor.text(f"/runs/{run['id']}")
+            assert "typically 0 ms" in await visitor.text(f"/runs/{run['id']}")
         await office.close()
 
 
@@ -62,7 +62,7 @@ async def test_jobs_that_start_all_the_time_share_a_line(visitor):
         await visitor.office.job(f"check-{number}", schedule="*/5 * * * *")
     await visitor.office.job("nightly", schedule="0 3 * * *")
     await visitor.sign_in()
-    coming = card(await visitor.text("/"), "Coming up")
+    coming = card(await visitor.text("/"), "Upcoming runs")
     assert "check-0 , check-1 , check-2 and 2 more Every 5 minutes" in coming
     assert coming.index("nightly") < coming.index("check-0")
 
@@ -78,10 +78,11 @@ async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
     await visitor.office.launch(run)
     await visitor.office.finish(run)
     page = await visitor.text("/")
-    assert "See what it wrote" in page
+    assert "View the runs" in page
+    assert "Getting started" in page
     channel = {"kind": "email", "to": ["ops@example.com"]}
     await visitor.office.services.notifications.put_channel(ADMIN, "ops", channel)
-    assert "First steps" not in await visitor.text("/")
+    assert "Getting started" not in await visitor.text("/")
 
 
 def test_the_half_hour_of_now_has_what_ended_and_what_is_still_planned():

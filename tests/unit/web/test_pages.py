@@ -29,7 +29,7 @@ async def test_a_runs_output_is_in_the_page_escaped_and_coloured(visitor):
     assert '<span class="f2">ok</span> &lt;script&gt;alert(1)&lt;/script&gt;' in page
     assert re.search('<span class="e"><a [^>]*>2</a>oh \ufffd\u2400 no\n</span>', page)
     assert "1</strong> – general error" in page
-    assert "All of it" in page
+    assert "End of logs." in page
 
 
 async def test_a_long_output_shows_its_end_and_on_demand_its_beginning(visitor):
@@ -73,14 +73,15 @@ async def test_live_output_comes_as_events_that_can_be_resumed(visitor):
 async def test_the_drain_and_pause_buttons_do_what_they_say(visitor):
     await visitor.sign_in()
     assert (await visitor.post("/nodes/n2/drain")).headers["Location"] == "/nodes"
-    page = await visitor.text("/nodes")
+    assert "Draining n2." in await visitor.text("/nodes")
+    page = await visitor.text("/nodes")  # without the one-time message
     assert "Draining" in page
     assert 'action="/nodes/n2/undrain"' in page
     await visitor.post("/nodes/n2/undrain")
     await visitor.post("/cluster/pause")
-    assert "Paused: nothing new starts." in await visitor.text("/cluster")
+    assert "The cluster is paused: no new runs start." in await visitor.text("/cluster")
     await visitor.post("/cluster/resume")
-    assert "Paused:" not in await visitor.text("/cluster")
+    assert "The cluster is paused" not in await visitor.text("/cluster")
 
 
 async def test_the_theme_and_the_kind_of_times_are_kept_by_the_server(visitor):
@@ -114,9 +115,9 @@ async def test_a_missing_page_a_missing_job_and_a_wrong_method_are_told_as_pages
     await visitor.office.job("backup")
     await visitor.sign_in()
     for path, words in (
-        ("/nowhere", "nothing at this address"),
+        ("/nowhere", "No page or endpoint exists at this URL"),
         ("/jobs/backpu", "Did you mean backup?"),
-        ("/runs/" + "0" * 24, "No run has the id"),
+        ("/runs/" + "0" * 24, f"Run &#39;{'0' * 24}&#39; not found"),
     ):
         page = await visitor.text(path, status=404)
         check_html(page)

@@ -80,7 +80,7 @@ async def test_who_agrees_at_the_provider_lands_where_they_wanted(visitor, compa
     where = AuditFilter(action="user.admit")
     (entry,) = (await visitor.office.services.audit.page(ADMIN, where))["items"]
     assert (entry["by"], entry["subject"]) == ("provider:localhost", "user:ada")
-    assert entry["detail"] == f"vouched for by {company.issuer}; role operator"
+    assert entry["detail"] == f"identity provider {company.issuer}; role operator"
 
 
 async def test_another_node_may_answer_the_way_back(visitor, company, tmp_path):
@@ -118,14 +118,14 @@ async def test_what_somebody_may_follows_their_groups_at_each_sign_in(company):
         before = visitor.office.replica.state.digest()
         company.employee["groups"] = ["sales"]
         status, page = await come_in(visitor)
-        assert (status, "in no group that may do anything here" in page) == (403, True)
+        assert (status, "not in any group that has a role" in page) == (403, True)
         assert visitor.office.replica.state.digest() == before
 
 
 async def test_a_name_that_somebody_has_here_stays_theirs(visitor, company):
     await visitor.office.add_user("ada", "admin")
     status, page = await come_in(visitor)
-    assert (status, "somebody else&#39;s here" in page) == (409, True)
+    assert (status, "belongs to another account" in page) == (409, True)
     assert users(visitor) == {"ada": ("admin", ())}
     await visitor.office.services.access.sign_in("ada", PASSWORD, "")
     company.employee["preferred_username"] = "ada.l"
@@ -152,7 +152,7 @@ async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(visitor):
 async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(visitor):
     await come_in(visitor)
     assert (await visitor.post("/login", name="ada", password="")).status == 401
-    with pytest.raises(Conflict, match="signs in with"):
+    with pytest.raises(Conflict, match="managed by the identity provider"):
         await visitor.office.services.people.change_user(ADMIN, "ada", {"password": PASSWORD})
     assert "Change your password" not in await visitor.text("/settings")
     await visitor.sign_in("admin")
@@ -258,7 +258,9 @@ async def test_a_token_that_is_not_what_it_says_changes_nothing(visitor, company
         assert (await come_in(visitor))[0] == 200
         visitor.client.session.cookie_jar.clear()
         company.sign = sign
-        await _is_refused(visitor, await sent_back(visitor), 401, "cannot be trusted", why=lie)
+        await _is_refused(
+            visitor, await sent_back(visitor), 401, "from the identity provider is invalid", why=lie
+        )
 
 
 async def test_small_differences_of_clocks_do_no_harm(visitor, company):
@@ -278,7 +280,7 @@ async def _is_refused(visitor, path, status, words, *, why="", **options):
 
 
 async def test_an_answer_counts_once_and_in_the_browser_that_asked(visitor, company):
-    strange = "not begun in this browser"
+    strange = "started in another browser"
     path = await sent_back(visitor)
     await _is_refused(visitor, path.replace("state=", "state=x"), 401, strange)
     await _is_refused(visitor, path, 401, strange)  # the auth_request is over
@@ -295,7 +297,7 @@ async def test_an_answer_counts_once_and_in_the_browser_that_asked(visitor, comp
 
 
 async def test_a_provider_that_says_no_is_quoted_and_nobody_else_can_write_on_the_page(visitor):
-    said = "Example &amp; Co did not let you in"
+    said = "Example &amp; Co denied the sign-in"
     await _is_refused(visitor, f"{CALLBACK}?error=access_denied", 401, f"{said}: access_denied.")
     await _is_refused(visitor, f"{CALLBACK}?error=Call+0123+now", 401, f"{said}.")
 
@@ -311,11 +313,11 @@ async def test_nobody_is_sent_to_a_foreign_site(visitor):
 @pytest.mark.parametrize(
     ("described", "words"),
     [
-        ({"issuer": "https://evil.example"}, "calls itself"),
-        ({"token_endpoint": "http://sso.example/token"}, "no https address"),
-        ({"authorization_endpoint": "http://sso.example/"}, "no https address"),
-        ({"jwks_uri": 7}, "cannot be read"),
-        ({"padding": "x" * 1024 * 1024}, "is longer than"),
+        ({"issuer": "https://evil.example"}, "reports its issuer as"),
+        ({"token_endpoint": "http://sso.example/token"}, "not an HTTPS URL"),
+        ({"authorization_endpoint": "http://sso.example/"}, "not an HTTPS URL"),
+        ({"jwks_uri": 7}, "sent an invalid response"),
+        ({"padding": "x" * 1024 * 1024}, "is larger than"),
     ],
 )
 async def test_a_provider_that_is_not_as_it_should_be_is_told_and_passwords_still_work(

@@ -7,6 +7,7 @@ learn of the second one: not from any endpoint, not from the difference between 
 import asyncio
 import contextlib
 import json
+import re
 
 import pytest
 from access_table import CALLERS, ROW_OF, TEAM_OPERATOR, TEAM_VIEWER, answer, is_by_job
@@ -124,7 +125,7 @@ async def test_a_hidden_job_and_one_that_does_not_exist_are_refused_in_the_same_
     assert hidden[0] == unknown[0] == 404
     one, other = json.loads(hidden[2]), json.loads(unknown[2])
     assert one["hint"] == other["hint"]
-    assert one["detail"].partition("'")[0] == other["detail"].partition("'")[0]
+    assert re.sub("'.*?'", "", one["detail"]) == re.sub("'.*?'", "", other["detail"])
 
 
 @pytest.fixture

@@ -40,7 +40,12 @@ async def test_a_review_tells_fields_script_and_ticks_and_saves_nothing(visitor)
     page = await answer.text()
     assert answer.status == 200
     check_html(page)
-    for text in ("0 */6 * * *", "echo &lt;two&gt;", "New ticks: 4", "Ticks that go away: 1"):
+    for text in (
+        "0 */6 * * *",
+        "echo &lt;two&gt;",
+        "Scheduled runs added: 4",
+        "Scheduled runs removed: 1",
+    ):
         assert text in page, text
     assert (await job(visitor))["version"] == 1
     answer = await visitor.post("/jobs/backup/edit", hidden(page))
@@ -103,7 +108,7 @@ async def test_an_earlier_version_is_compared_opened_and_restored(visitor):
         ["prod"],
     )
     check_html(await visitor.text("/jobs/backup/versions/3"))
-    assert "is not kept" in await visitor.text("/jobs/backup/versions/9", status=404)
+    assert "was not found" in await visitor.text("/jobs/backup/versions/9", status=404)
 
 
 async def test_a_viewer_may_compare_but_not_restore(visitor):

@@ -31,7 +31,7 @@ async def test_a_job_is_started_with_other_values(visitor):
     answer = await visitor.post(form, **typed, node="n9")
     assert answer.status == 422
     page = await answer.text()
-    assert "no node is named &#39;n9&#39;" in page
+    assert "node &#39;n9&#39; not found" in page
     assert "us</textarea>" in page
 
 
@@ -92,15 +92,18 @@ async def test_a_job_is_run_once_later(visitor):
     answer = await visitor.post(form, at="2020-01-31T22:00")
     page = await answer.text()
     check_html(page)
-    assert (answer.status, "is over; leave it out to run now" in page) == (422, True)
+    assert (answer.status, "is in the past; omit the time to run the job now" in page) == (
+        422,
+        True,
+    )
     answer = await visitor.post(form, at="2198-01-31T22:00")
     started = answer.headers["Location"]
-    assert "waits until 31 Jan 2198 22:00:00 CET" in await visitor.text(started)
+    assert "is queued until 31 Jan 2198 22:00:00 CET" in await visitor.text(started)
     for path in (started, "/jobs/restore", "/runs", "/"):
         page = await visitor.text(path)
         check_html(page)
         assert "2198-01-31T21:00:00.000Z" in page
-        assert path == "/" or "Take back" in page
+        assert path == "/" or "Cancel run" in page
     assert "Once, on Wed 31 Jan 2198 at 21:00:00 UTC" in page  # not that it is started by hand only
 
 
@@ -147,7 +150,7 @@ async def test_the_form_takes_a_file_and_offers_that_of_an_earlier_run(visitor):
     assert await (await visitor.get(link)).read() == b"a,b\n" * 1_000_000
 
     like = run.removeprefix("/runs/")
-    assert "Empty: report.csv again." in await visitor.text(f"{form}?run={like}")
+    assert "Leave empty to reuse report.csv." in await visitor.text(f"{form}?run={like}")
     sent = FormData({"csrf_token": visitor.csrf, "run": like})
     sent.add_field("parameters.REPORT", b"", filename="")
     answer = await visitor.client.post(form, data=sent, allow_redirects=False)

@@ -60,7 +60,7 @@ async def test_a_page_tells_a_long_series_in_a_line_that_opens(visitor):
         html = await visitor.text(path)
         check_html(html)
         assert listed(html) == ran[: len(listed(html))]
-        (link,) = re.findall(r'href="([^"]+)">200 skipped ticks', html)
+        (link,) = re.findall(r'href="([^"]+)">200 skipped runs', html)
         opened = await visitor.text(unescape(link))
         assert listed(opened) == [row.id for row in rows[:60]]
     assert listed(await visitor.text("/runs?skipped=none")) == [*ran[:2], ran[-1]]
@@ -72,10 +72,10 @@ async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(visitor):
     html = await visitor.text("/runs")
     check_html(html)
     assert listed(html) == brief
-    assert "skipped ticks" not in html
+    assert "skipped runs" not in html
     paused = [row.id for row in rows if row.reason is Reason.PAUSED]
     assert listed(await visitor.text("/runs?reason=paused&state=skipped")) == paused
-    assert "9 skipped ticks" in await visitor.text("/runs?skipped=series")
+    assert "9 skipped runs" in await visitor.text("/runs?skipped=series")
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ async def test_the_command_line_prints_a_series_as_a_line(office, capsys):
     say_runs(await find_runs(Node(office), arguments), as_json=False)
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == 4
-    assert lines[2].split()[:5] == ["7", "ticks", "nightly", "skipped", "paused"]
+    assert lines[2].split()[:5] == ["7", "runs", "nightly", "skipped", "paused"]
 
 
 @pytest.mark.parametrize(

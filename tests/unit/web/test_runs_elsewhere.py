@@ -112,5 +112,5 @@ async def test_its_page_and_its_reasons_can_be_read(door):
     await say(door, path, "/3")
     told = await door.get("/api/v1/jobs/dump/why", params={"at": "2026-11-24T12:00:00Z"})
     text = " ".join(step["text"] for step in told["sentences"])
-    assert "address:host reported how it ended" in text
+    assert "address:host reported the result" in text
     assert "None" not in text

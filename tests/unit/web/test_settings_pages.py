@@ -44,7 +44,7 @@ async def test_a_user_is_added_limited_signed_out_and_removed(visitor):
     page = await refused(
         await visitor.post("/settings/users/zo%C3%AB", role="viewer", grants="team-a")
     )
-    assert "line 1 is not like" in page
+    assert "line 1 is not a valid grant" in page
     await note(visitor, await visitor.post("/settings/users/zo%C3%AB", role="viewer", grants=""))
     assert (state.users["zoë"].role, state.users["zoë"].grants) == ("viewer", ())
     await note(visitor, await visitor.post("/settings/users/zo%C3%AB/sign-out"))
@@ -132,7 +132,7 @@ async def test_the_audit_page_tells_who_did_what(visitor):
     assert "<b>job" not in page
     assert SECRET not in page
     assert "job.create" not in await visitor.text("/audit?action=secret")
-    assert "No change matches" in await visitor.text("/audit?by=nobody")
+    assert "No entries match" in await visitor.text("/audit?by=nobody")
     assert "is not a time" in await visitor.text("/audit?since=yesterday")
     assert "secret:TOKEN" in await visitor.text("/audit?since=2026-01-01")
     visitor.client.session.cookie_jar.update_cookies({"croncord_zone": "Pacific/Auckland"})
@@ -165,8 +165,8 @@ async def test_who_is_signed_in_changes_their_password_and_stays_signed_in(offic
         assert page.count('type="password"') == 3
         good = {"current_password": PASSWORD, "password": NEW, "password_again": NEW}
         for wrong, told in (
-            ({"current_password": "a guess"}, "is not the password of that user"),
-            ({"password_again": "another"}, "the two passwords differ"),
+            ({"current_password": "a guess"}, "is incorrect"),
+            ({"password_again": "another"}, "the passwords do not match"),
             ({"password": "short", "password_again": "short"}, "at least 8 characters"),
         ):
             page = await refused(await visitor.post("/settings/password", good | wrong))

@@ -55,7 +55,7 @@ async def test_a_session_has_the_role_of_its_user(door):
     cookie, csrf = await door.cookie("viewer")
     headers = {**cookie, "X-CSRF-Token": csrf}
     status, body = await door.problem("POST", JOBS, role=None, headers=headers, json=GOOD)
-    assert (status, "needs the role operator" in body["detail"]) == (403, True)
+    assert (status, "requires the operator role" in body["detail"]) == (403, True)
 
 
 async def form_page(request):

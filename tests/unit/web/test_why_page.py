@@ -20,7 +20,7 @@ async def test_a_runs_page_leads_to_its_story(visitor):
     check_html(page)
     assert page.count("<h1") == 1
     assert f'href="/runs/{run}"' in page
-    assert "Now and next" in page
+    assert "Current status and next run" in page
 
 
 async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(visitor):
@@ -33,8 +33,8 @@ async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(visitor):
 async def test_without_a_time_it_tells_what_holds_it_now(visitor):
     page = await visitor.text("/jobs/backup/why")
     check_html(page)
-    assert "What about backup?" in page
-    assert re.search(r"The next tick is [^;]+ 03:00:00 CES?T", page)
+    assert "Scheduling status of backup" in page
+    assert re.search(r"The next run is scheduled for [^;]+ 03:00:00 CES?T", page)
 
 
 async def test_what_is_no_time_is_said_next_to_the_field(visitor):
