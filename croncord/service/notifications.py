@@ -2,7 +2,7 @@
 
 import json
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Literal
 from urllib.parse import urlsplit
@@ -187,7 +187,9 @@ class NotificationService:
         body = read_fields(NotifySettingsBody, fields)
         agreed = await self._state_client.read()
         old = agreed.notify_rule
-        if errors := [*_smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]:
+        errors = [*_smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]
+        errors += _report_errors(body.report)
+        if errors:
             raise Invalid(errors)
         smtp, heartbeat = self._smtp(body.smtp, old.smtp), self._heartbeat(body.heartbeat, old)
 
@@ -339,10 +341,9 @@ def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
     ]
 
 
-def _report_errors(report: ReportPlan, channels: Mapping[str, Channel]) -> Iterator[FieldError]:
-    for name in report.channels:
-        if name in channels and channels[name].kind != "email":
-            yield FieldError("report.channels", f"{name} is not an email channel")
+def _report_errors(report: ReportPlan | None) -> Iterator[FieldError]:
+    if report is None or not report.channels:
+        return
     try:
         zone_info(report.timezone)
     except ScheduleError:

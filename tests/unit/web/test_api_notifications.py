@@ -171,6 +171,7 @@ async def test_a_channel_that_cannot_be_is_refused(door, body, fields):
         ({"on": ["triumph"]}, ["on"]),
         ({"channels": ["nobody"]}, ["channels"]),
         ({"url": "cron.example"}, ["url"]),
+        ({"report": {"channels": ["ops"], "timezone": "Berlin"}}, ["report.timezone"]),
         ({"heartbeat": {"url": "gopher://x"}}, ["heartbeat.url"]),
         ({"heartbeat": {"every_seconds": 1}}, ["heartbeat.every_seconds"]),
         ({"smtp": {"host": "a b", "sender": "a@b"}}, ["smtp.host"]),
