@@ -61,6 +61,7 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     _, out, _ = croncord("job", "show", "backup")
     assert out.startswith("backup is paused.\n")
     assert "A=1=2" in out
+    assert "default events; to default channels" in out
     assert croncord("job", "show", "backup", "--script")[1] == "#!/bin/sh\necho done\n"
 
 

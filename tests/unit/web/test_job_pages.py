@@ -278,7 +278,7 @@ async def test_the_preview_advises_to_spread_what_begins_together_with_many_othe
         await visitor.office.job(f"job-{number}", schedule="0 0 * * *")
     await visitor.sign_in()
     page = await visitor.text("/jobs/preview?schedule=0+0+*+*+*&timezone=UTC")
-    assert "30 runs are already scheduled for that minute." in page
+    assert "30 other runs are already scheduled for that minute." in page
     assert "To spread the load, use <code>H 0 * * *</code>" in page
     for schedule in ("7+0+*+*+*", "@daily"):
         page = await visitor.text(f"/jobs/preview?schedule={schedule}&timezone=UTC")
