@@ -56,7 +56,7 @@ NOTICES = MappingProxyType(
         "missed": "Missed runs",
         "lost": "Lost runs",
         "late": "No success within the expected time",
-        "too_long": "Slow runs",
+        "too_long": "Long runs",
         "success": "Every successful run",
     }
 )

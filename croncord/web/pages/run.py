@@ -157,6 +157,12 @@ def steps(run: Mapping[str, Any], *, with_scheduler: bool = False) -> Iterator[S
         )
         if run[name] and (with_scheduler or name not in _SCHEDULER_TIMES)
     ]
+    if (
+        run["state"] == "running"
+        and run["claimed_at"]
+        and not (run["started_at"] or with_scheduler)
+    ):
+        past.append(("Started", run["claimed_at"]))  # the exact start is recorded later
     past.sort(key=lambda step: step[1])
     before = None
     for word, at in past:
