@@ -54,7 +54,7 @@ echo 412 contacts read
 JOBS = {
     "thumbnails": (
         "*/15 * * * *",
-        "sleep 0.$((RANDOM % 9)); echo $((RANDOM % 400)) pictures made\n",
+        "sleep 0.$((RANDOM % 9)); echo $((RANDOM % 400)) thumbnails generated\n",
     ),
     "invoice-export": ("*/20 * * * *", "echo $((RANDOM % 90)) invoices exported\n"),
     "crm-sync": ("7 * * * *", FAILS_LATELY),

@@ -53,7 +53,7 @@ async def test_people_sign_in_run_follow_kill_and_open_links(browser, tmp_path, 
 async def by_password(watched):
     page = watched.page
     await watched.go("/jobs")
-    await page.get_by_label("Name", exact=True).fill("grace")
+    await page.get_by_label("Username", exact=True).fill("grace")
     await page.get_by_label("Password", exact=True).fill(PASSWORD)
     await press(page, "Sign in")
     await page.wait_for_url(f"{watched.base}/jobs")
@@ -73,7 +73,7 @@ async def run_and_kill(watched):
     await expect(log).to_contain_text("line 30\n")  # it goes on: the proxy holds nothing back
     await press(page, "Kill")
     await page.get_by_role("dialog").get_by_role("button", name="Kill").click()
-    await expect(page.locator("main")).to_contain_text("no process is left")
+    await expect(page.locator("main")).to_contain_text("no processes remain")
 
 
 async def open_a_link(watched, fleet, chat, job):
@@ -86,7 +86,7 @@ async def open_a_link(watched, fleet, chat, job):
 
 async def by_provider(watched):
     page = watched.page
-    await press(page, "You and how pages look")
+    await press(page, "Account and display settings")
     await press(page, "Sign out")
     await expect(page.get_by_text("You are signed out")).to_be_visible()
     await watched.go("/runs?state=failed")

@@ -38,7 +38,7 @@ async def test_a_form_outlives_the_leader_and_the_majority(browser, tmp_path):
             banner = page.get_by_text("No leader since")
             await expect(banner).to_be_visible()
             await page.get_by_role("button", name="Save", exact=True).click()
-            await expect(page.get_by_role("alert")).to_contain_text("Everything you typed is kept")
+            await expect(page.get_by_role("alert")).to_contain_text("Your input is preserved")
             await expect(page.get_by_label("Name", exact=True)).to_have_value(
                 "typed before the fall"
             )
@@ -63,14 +63,16 @@ async def test_a_drill_hands_leadership_over_and_accounts_for_every_tick(browser
             await page.get_by_role("button", name="Save", exact=True).click()
             await expect(page.get_by_role("heading", level=1)).to_have_text("steady")
             await watched.go("/cluster/drill")
-            await page.get_by_role("button", name="Hand over").click()
-            await page.get_by_role("dialog").get_by_role("button", name="Hand over").click()
+            await page.get_by_role("button", name="Transfer").click()
+            await page.get_by_role("dialog").get_by_role("button", name="Transfer").click()
             head = page.locator(".head")
-            await expect(head).to_contain_text(f"Leadership went from {leader.name}")
+            await expect(head).to_contain_text(f"Leadership moved from {leader.name}")
             rows = page.locator("tbody tr")
             await expect(rows.nth(3)).to_be_visible()
             await expect(rows.first).not_to_contain_text(f"node {leader.name},")
-            await expect(page.locator(".tile").nth(3)).to_contain_text("0 twice, 0 jobs behind")
+            await expect(page.locator(".tile").nth(3)).to_contain_text(
+                "0 duplicated, 0 jobs behind schedule"
+            )
 
 
 async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row(browser, tmp_path):
@@ -85,19 +87,24 @@ async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row
             await page.get_by_role("button", name="Freeze").click()
             dialog = page.get_by_role("dialog")
             await expect(dialog.get_by_label("Node")).to_have_value(leader.name)
-            await dialog.get_by_label("For").select_option("10")
+            await dialog.get_by_label("Duration").select_option("10")
             await dialog.get_by_role("button", name="Freeze").click()
             head = page.locator(".head")
             await expect(head).to_contain_text(f"{leader.name} was frozen for 10 s.")
-            said = f"Leadership went from {leader.name}"
+            said = f"Leadership moved from {leader.name}"
             await expect(head).to_contain_text(said)
             await asyncio.to_thread(
-                wait_for, lambda: "the drill is over" in leader.log.read_text(), 90, "its return"
+                wait_for,
+                lambda: "the drill has finished" in leader.log.read_text(),
+                90,
+                "its return",
             )
             row = page.locator(f"#node-{leader.name}")
             await watched.go("/nodes")
             await expect(row).to_contain_text("Up")
             await page.go_back()
             await expect(page.locator("tbody tr").nth(3)).to_be_visible()
-            await expect(page.locator(".tile").nth(3)).to_contain_text("0 twice, 0 jobs behind")
-            assert "frozen for a drill: 10 s, asked by" in leader.log.read_text()
+            await expect(page.locator(".tile").nth(3)).to_contain_text(
+                "0 duplicated, 0 jobs behind schedule"
+            )
+            assert "freezing this node for a drill: 10 s, requested by" in leader.log.read_text()

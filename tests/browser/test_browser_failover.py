@@ -41,7 +41,7 @@ async def test_every_page_tells_recovers_and_saves_what_was_typed(browser, tmp_p
                 windows[node.name].expect_status(503)
             leader.kill()
             dead = windows[leader.name]
-            silent = dead.page.get_by_text(f"{leader.name} does not answer.")
+            silent = dead.page.get_by_text(f"{leader.name} is not responding.")
             new = await asyncio.to_thread(fleet.leader)
             for node in others:
                 pill = windows[node.name].page.locator(".pill")

@@ -70,7 +70,7 @@ async def test_a_script_is_written_as_in_an_editor(desk_tab):
 async def test_a_script_is_checked_while_it_is_typed(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Script", "\n#!/bin/sh\n")
-    await desk_tab.see("a `#!` line counts only at the very beginning")
+    await desk_tab.see("the shebang (`#!`) is ignored because it is not at the very start")
     await desk_tab.click("line 2")
     await desk_tab.until("document.activeElement.selectionStart === 1")
     await desk_tab.fill("Script", "#!/bin/sh\n")
@@ -103,7 +103,9 @@ async def test_a_script_has_colours_and_says_at_its_line_what_is_wrong(desk_tab)
     await desk_tab.fill("Script", "\n#!/bin/sh\nif ls $HOME # don't\nthen echo 'a # b'\n")
     await desk_tab.until("document.querySelector('.picture .t-bad')")
     told = await desk_tab.run(TONES)
-    assert told.startswith("soft: #!/bin/sh; bad: ← a `#!` line counts only at the very beginning")
+    assert told.startswith(
+        "soft: #!/bin/sh; bad: ← the shebang (`#!`) is ignored because it is not at the very start"
+    )
     assert told.endswith("run: if; warn: $HOME; soft: # don't; run: then; ok: 'a # b'")
     await desk_tab.fill("Script", "#!/usr/bin/env python3\nfor x in '''a\nb''': pass # c\n")
     await desk_tab.until("!document.querySelector('.picture .t-bad')")
@@ -146,8 +148,8 @@ async def test_a_script_is_tried_beside_the_form(desk_tab, office):
     await desk_tab.fill("Script", "echo trying\n")
     for state, words in (("succeeded", "Succeeded"), ("failed", "Failed, exit 1")):
         before = {*office.replica.state.open_runs}
-        await desk_tab.click("Try it")
-        await desk_tab.see("Nothing written yet.")
+        await desk_tab.click("Test run")
+        await desk_tab.see("No logs yet.")
         (run,) = {*office.replica.state.open_runs} - before
         await office.launch(run)
         await office.write(run, f"it {state}\n".encode())
@@ -155,8 +157,8 @@ async def test_a_script_is_tried_beside_the_form(desk_tab, office):
         await office.finish(run, state)
         await desk_tab.see(words)
     assert await desk_tab.run("document.querySelectorAll('.log').length") == 1
-    await desk_tab.click("Try it")
-    await desk_tab.see("Nothing written yet.")
+    await desk_tab.click("Test run")
+    await desk_tab.see("No logs yet.")
     await desk_tab.click("Kill")
     await desk_tab.see("Killed")
     await desk_tab.holds("Name", "not saved yet")
@@ -178,7 +180,7 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.holds("n2", False)
     await desk_tab.fill("Description", "and more")  # the draft is that of the whole form
     await desk_tab.go("/jobs/new")
-    await desk_tab.click("Bring it back")
+    await desk_tab.click("Restore draft")
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Description", "and more")
     await desk_tab.holds("n1", True)
@@ -231,26 +233,26 @@ async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(
 
 async def test_a_filter_follows_the_typing_and_is_there_after_back(desk_tab):
     await desk_tab.go("/jobs")
-    await desk_tab.fill("Find jobs", "tag:backup")
+    await desk_tab.fill("Search jobs", "tag:backup")
     await desk_tab.see("1–1 of 1 jobs")
     await desk_tab.until("location.search === '?q=tag%3Abackup'")
     await desk_tab.click("nightly backup")
     await desk_tab.until("location.pathname.startsWith('/jobs/')")
     await desk_tab.back()
-    await desk_tab.holds("Find jobs", "tag:backup")
+    await desk_tab.holds("Search jobs", "tag:backup")
     await desk_tab.see("1–1 of 1 jobs")
 
 
 async def test_the_theme_changes_without_losing_what_is_typed(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
-    await desk_tab.click("You and how pages look")
+    await desk_tab.click("Account and display settings")
     assert await desk_tab.run("document.getElementById('menu').offsetHeight") < 500  # of 860
     await desk_tab.click("Dark")
     await desk_tab.until("document.documentElement.dataset.theme === 'dark'")
     await desk_tab.holds("Name", "typed")
     await desk_tab.press("Escape")
-    await desk_tab.until("document.activeElement.ariaLabel === 'You and how pages look'")
+    await desk_tab.until("document.activeElement.ariaLabel === 'Account and display settings'")
     await desk_tab.go("/jobs")
     await desk_tab.until("document.documentElement.dataset.theme === 'dark'")
 
@@ -259,10 +261,10 @@ async def test_check_finds_what_is_wrong_without_saving(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("by hand")
-    await button(page, "Check").click()
+    await button(page, "Validate").click()
     check = page.locator("#check")
-    await expect(check).to_contain_text("a job named 'by hand' exists already")
-    await expect(check).to_contain_text("match now: n1, n2")
+    await expect(check).to_contain_text("job 'by hand' already exists")
+    await expect(check).to_contain_text("nodes match: n1, n2")
     await expect(page).to_have_url(desk_window.base + "/jobs/new")
 
 
@@ -282,7 +284,7 @@ async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_
     hand = await desk_window.context.new_cdp_session(page)
     for what in ("dragEnter", "dragOver", "drop"):
         await hand.send("Input.dispatchDragEvent", {"type": what, **drag})
-    await expect(page.get_by_text("2 Windows line ends (CRLF) became LF.")).to_be_visible()
+    await expect(page.get_by_text("2 Windows line endings were converted to LF.")).to_be_visible()
     await expect(page.get_by_text("Its byte order mark was removed.")).to_be_visible()
     await expect(script).to_have_value("#!/bin/sh\necho dropped\n")
     await button(page, "Save").click()

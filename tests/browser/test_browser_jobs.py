@@ -54,16 +54,16 @@ async def test_from_the_set_up_link_to_live_output_in_five_clicks(browser, node)
     async with window(browser, node.url) as watched:
         page = watched.page
         await page.goto(link)
-        await page.get_by_label("Name").fill("grace")
+        await page.get_by_label("Username").fill("grace")
         await page.get_by_label("Password", exact=True).fill("a long enough password")
-        await button(page, "Create the account").click()
+        await button(page, "Create account").click()
         await expect(page.get_by_text("Welcome, grace")).to_be_visible()
         await create(watched, "first", COUNTING)
         await button(page, "Run now").click()
         log = page.get_by_role("log")
         await expect(log).to_contain_text("line 3\n")
         await kill(page)
-        await expect(page.locator("main")).to_contain_text("no process is left")
+        await expect(page.locator("main")).to_contain_text("no processes remain")
 
 
 async def tab_to(page, target):
@@ -105,9 +105,9 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     await tab_to(page, page.get_by_role("dialog").get_by_role("button", name="Kill"))
     await keys.press("Enter")
     main = page.locator("main")
-    await expect(main).to_contain_text("Kill asked for")
-    await expect(main).to_contain_text("TERM sent")
-    await expect(main).to_contain_text("no process is left")
+    await expect(main).to_contain_text("Kill requested")
+    await expect(main).to_contain_text("SIGTERM sent")
+    await expect(main).to_contain_text("no processes remain")
     await expect(page.locator(".head .badge")).to_have_text("Killed")
     await expect(button(page, "Kill")).to_have_count(0)
     await tab_to(page, page.get_by_role("link", name="counting"))
@@ -117,7 +117,7 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     await keys.press("Enter")
     await tab_to(page, page.get_by_role("dialog").get_by_role("button", name="Delete"))
     await keys.press("Enter")
-    await expect(page.get_by_text("counting is deleted.")).to_be_visible()
+    await expect(page.get_by_text("Job counting deleted.")).to_be_visible()
     await expect(page.locator("main")).not_to_contain_text("Run now: counting")
 
 
@@ -128,16 +128,16 @@ async def test_create_watch_kill_and_delete_without_scripts(node_window, node):
     await button(page, "Run now").click()
     log = page.get_by_role("log")
     await logged(node, page, "line 2\n")
-    await page.get_by_role("link", name="Load again").click()
+    await page.get_by_role("link", name="Reload").click()
     await expect(log).to_contain_text("line 2\n")
     await kill(page)
-    await expect(page.locator("main")).to_contain_text("Kill asked for")
+    await expect(page.locator("main")).to_contain_text("Kill requested")
     await page.get_by_role("link", name="plain").click()
     await button(page, "Pause").click()
-    await expect(page.get_by_text("plain is paused")).to_be_visible()
+    await expect(page.get_by_text("Job plain paused")).to_be_visible()
     await button(page, "Resume").click()
     await delete(node_window)
-    await expect(page.get_by_text("plain is deleted.")).to_be_visible()
+    await expect(page.get_by_text("Job plain deleted.")).to_be_visible()
 
 
 async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window):
@@ -153,8 +153,8 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
     await page.get_by_label("Or upload a file").set_input_files(
         {"name": "report.py", "mimeType": "text/x-python", "buffer": body}
     )
-    await expect(page.get_by_text("Windows line ends (CRLF) became LF")).to_be_visible()
-    await expect(page.get_by_text("runs under /usr/bin/env python3")).to_be_visible()
+    await expect(page.get_by_text("Windows line endings were converted to LF")).to_be_visible()
+    await expect(page.get_by_text("runs with /usr/bin/env python3")).to_be_visible()
     await button(page, "Save").click()
     await button(page, "Run now").click()
     await expect(page.locator(".head .badge")).to_have_text("Succeeded")
@@ -175,7 +175,9 @@ async def test_a_file_is_uploaded_without_scripts_too(node_window, node):
         {"name": "a.sh", "mimeType": "text/plain", "buffer": b"#!/bin/sh\r\necho from a.sh\r\n"}
     )
     await button(page, "Save").click()
-    await expect(page.get_by_text("2 Windows line ends (CRLF) of a.sh became LF.")).to_be_visible()
+    await expect(
+        page.get_by_text("2 Windows line endings (CRLF) in a.sh were converted to LF.")
+    ).to_be_visible()
     await button(page, "Run now").click()
     await logged(node, page, "from a.sh")
     await page.reload()
@@ -189,9 +191,9 @@ async def test_output_goes_on_while_its_node_restarts(node_window, node):
     log = page.get_by_role("log")
     await expect(log).to_contain_text("line 2\n")
     await asyncio.to_thread(node.stop, 60)
-    await expect(page.get_by_text("does not answer.")).to_be_visible()
+    await expect(page.get_by_text("is not responding.")).to_be_visible()
     await asyncio.to_thread(node.start)
-    await expect(page.get_by_text("does not answer.")).to_be_hidden()
+    await expect(page.get_by_text("is not responding.")).to_be_hidden()
     seen = len(re.findall(r"line \d+\n", await log.text_content()))
     await expect(log).to_contain_text(f"line {seen + 20}\n")
     numbers = [int(number) for number in re.findall(r"line (\d+)\n", await log.text_content())]

@@ -47,7 +47,7 @@ async def test_no_key_acts_inside_a_field_and_none_starts_or_ends_anything(desk_
     page = desk_window.page
     await desk_window.go("/jobs")
     await press(page, "/")
-    box = page.get_by_label("Find jobs")
+    box = page.get_by_label("Search jobs")
     await expect(box).to_be_focused()
     await press(page, "c", "?", "g", "r")
     await expect(box).to_have_value("c?gr")
@@ -66,12 +66,12 @@ async def test_the_list_tells_the_keys_of_this_page_and_a_switch_turns_all_off(d
     keys = page.get_by_role("dialog", name="Keyboard shortcuts")
     await expect(keys).to_contain_text("Edit")
     await press(page, "Escape")
-    await page.get_by_label("You and how pages look").click()
+    await page.get_by_label("Account and display settings").click()
     await page.get_by_role("button", name="Off", exact=True).click()
     await expect(page.locator("body")).to_have_attribute("data-keys", "off")
     await press(page, "?")
     await expect(keys).to_be_hidden()
-    await page.get_by_label("You and how pages look").click()
+    await page.get_by_label("Account and display settings").click()
     await page.get_by_role("button", name="On", exact=True).click()
 
 
@@ -95,6 +95,6 @@ async def test_going_anywhere_works_without_scripts(desk_window):
     await desk_window.go("/")
     await page.get_by_role("link", name="Go to anything").click()
     await page.get_by_label("Page, job, node or run").first.fill("crm")
-    await page.get_by_role("button", name="Find", exact=True).click()
+    await page.get_by_role("button", name="Search", exact=True).click()
     await page.get_by_role("link", name="crm-sync").click()
     await expect(page).to_have_url(f"{desk_window.base}/jobs/crm-sync")

@@ -94,7 +94,7 @@ async def test_after_back_and_after_a_lost_connection_each_line_is_there_once(de
     assert await desk_tab.run(NUMBERS) == list(range(1, 652))
     await desk_tab.holds("Follow", True)
     await office.finish(run)
-    await desk_tab.see("Ended")
+    await desk_tab.see("Finished")
 
 
 async def test_numbers_are_links_to_lines_and_ranges_also_to_lines_that_are_not_shown(
@@ -136,11 +136,11 @@ async def test_keys_find_in_the_output_and_step_from_hit_to_hit(desk_tab, office
     await desk_tab.press("/")
     await desk_tab.type("LINE 77")
     await desk_tab.press("Enter")
-    await desk_tab.see("Line 77 is 1 of 11 with LINE 77")
+    await desk_tab.see("Match 1 of 11 for LINE 77 (line 77)")
     await desk_tab.ready()
     await desk_tab.press("n")
-    await desk_tab.see("Line 770 is 2 of 11")
+    await desk_tab.see("Match 2 of 11 for LINE 77 (line 770)")
     await desk_tab.until(IN_VIEW, "L770")
     await desk_tab.ready()
     await desk_tab.press("N")
-    await desk_tab.see("Line 77 is 1 of 11")
+    await desk_tab.see("Match 1 of 11 for LINE 77 (line 77)")

@@ -18,7 +18,7 @@ async def test_states_stay_visible_with_forced_colours(desk_window):
 async def test_the_filter_follows_the_typing_keeps_the_focus_and_the_address(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs")
-    box = page.get_by_label("Find jobs")
+    box = page.get_by_label("Search jobs")
     await box.press_sequentially("tag:backup")
     await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
     await expect(page).to_have_url(desk_window.base + "/jobs?q=tag%3Abackup")
@@ -46,7 +46,7 @@ async def test_the_first_tab_offers_to_skip_to_the_content(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs")
     await page.keyboard.press("Tab")
-    await expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
+    await expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     await page.keyboard.press("Enter")
     await expect(page.locator("main")).to_be_focused()
 
@@ -56,7 +56,7 @@ async def test_a_page_shows_what_happens_while_it_is_open(desk_window, office):
     await desk_window.go("/jobs/resting")
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
     await office.services.jobs.resume(ADMIN, "resting")
-    await expect(page.locator(".tile .badge")).to_have_text("Waiting")
+    await expect(page.locator(".tile .badge")).to_have_text("Not run yet")
     await expect(page.get_by_role("button", name="Pause", exact=True)).to_be_visible()
     await office.services.jobs.pause(ADMIN, "resting")
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
@@ -83,9 +83,9 @@ async def test_the_question_before_killing_tells_what_the_run_does_now(desk_wind
     await desk_window.go(f"/runs/{run['id']}")
     question = desk_window.page.get_by_role("dialog", name="Kill this run?")
     words = desk_window.page.locator("#kill p")
-    await expect(words).to_contain_text("It has not started; it will not.")
+    await expect(words).to_contain_text("This run has not started yet.")
     await office.launch(run["id"])
-    await expect(words).to_contain_text("sends TERM to all its processes")
+    await expect(words).to_contain_text("sends SIGTERM to all processes")
     await desk_window.page.get_by_role("button", name="Kill", exact=True).click()
     await expect(question).to_be_visible()
     await office.finish(run["id"])

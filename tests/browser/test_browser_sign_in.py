@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
 async def test_user_signs_in_with_a_password(any_browser):
-    await any_browser.fill("Name", "ada")
+    await any_browser.fill("Username", "ada")
     await any_browser.fill("Password", PASSWORD)
     await any_browser.press("Enter")
     await any_browser.until("location.pathname === '/'")
@@ -57,8 +57,8 @@ async def _send_a_form_after_its_session(watched, office):
     tab = await opening.value
     await tab.get_by_role("link", name="Continue as ada").click()
     await tab.wait_for_url(f"{watched.base}/")
-    await page.get_by_role("button", name="I am signed in, go on").click()
-    await page.get_by_role("button", name="Send it now").click()
+    await page.get_by_role("button", name="Continue").click()
+    await page.get_by_role("button", name="Submit").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("night")
 
 

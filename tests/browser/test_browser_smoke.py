@@ -31,7 +31,7 @@ async def test_user_creates_runs_kills_and_deletes_a_job(browser, node, tmp_path
         result, menu = page.locator(".head .badge"), page.get_by_role("navigation", name="Main")
 
         await watched.go("/jobs")
-        await page.get_by_label("Name", exact=True).fill("grace")
+        await page.get_by_label("Username", exact=True).fill("grace")
         await page.get_by_label("Password", exact=True).fill(PASSWORD)
         await button(page, "Sign in").click()
 
@@ -66,5 +66,5 @@ async def test_user_creates_runs_kills_and_deletes_a_job(browser, node, tmp_path
         await page.get_by_role("link", name="report", exact=True).click()
         watched.expect_status(404)  # the job's page may refresh once more while it is left
         await confirm(page, "Delete")
-        await expect(page.get_by_text("report is deleted.")).to_be_visible()
+        await expect(page.get_by_text("Job report deleted.")).to_be_visible()
     assert node.call("GET", "/api/v1/jobs/report").status == 404

@@ -11,7 +11,14 @@ from sample_cluster import fill, fill_corners
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
-CROWDED = ["/", "/jobs", "/jobs | tick All | press Pause…", "/day", "/runs", "/find?q=copies"]
+CROWDED = [
+    "/",
+    "/jobs",
+    "/jobs | tick Select all | press Pause…",
+    "/day",
+    "/runs",
+    "/find?q=copies",
+]
 """Where many jobs make a difference."""
 WALKED = ["/jobs/new", "/", "/jobs", "/jobs/crm-sync", "/runs/{live}", "/nodes", "/settings"]
 
@@ -19,11 +26,11 @@ WALKED = ["/jobs/new", "/", "/jobs", "/jobs/crm-sync", "/runs/{live}", "/nodes",
 BELOW_A_PATH = [
     "/ | key Control+k | see nightly backup",
     "/jobs/new | fill Schedule: 99 * * * * | see is not between",
-    "/jobs/new | fill Name: by hand | press Check | see exists already",
+    "/jobs/new | fill Name: by hand | press Validate | see already exists",
     "/jobs/crm-sync/edit | fill Owner: ops | press Review changes | press Save",
     "/runs/{live} | see Running",
     "/jobs | press crm-sync | press Run now",
-    "/ | session ends | see Your session has ended",
+    "/ | session ends | see Your session has expired",
 ]
 
 
@@ -117,9 +124,9 @@ async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):
     async with player(browser) as person:
         assert await faults_of(person, [path for path in PAGES if "backup" not in path]) == {}
         await person.play("/")
-        steps = person.page.get_by_role("region", name="First steps")
-        await expect(steps.get_by_role("button", name="Create it and run it")).to_be_visible()
-        for words in ("Write my own", "Set a channel"):
+        steps = person.page.get_by_role("region", name="Getting started")
+        await expect(steps.get_by_role("button", name="Create and run")).to_be_visible()
+        for words in ("Write your own", "Add channel"):
             await expect(steps.get_by_role("link", name=words, exact=True)).to_be_visible()
 
 
@@ -127,7 +134,7 @@ async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):
     ("state_of_things", "said"),
     [
         (NO_LEADER, "No leader since"),
-        (STALE, "last contact with the leader was"),
+        (STALE, "last heard from the leader"),
     ],
 )
 async def test_without_a_leader_and_on_an_old_copy_each_page_says_so(
@@ -146,7 +153,7 @@ async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
         await person.play("/")
         person.watched.expect_status(500, 503)
         person.office.replica.state_of_things = NO_LEADER
-        kept = "/jobs/new | fill Name: kept | press Save | see Everything you typed is kept"
+        kept = "/jobs/new | fill Name: kept | press Save | see Your input is preserved"
         again = "/jobs/resting | press Resume | see Try again"
         assert await faults_of(person, [kept, again]) == {}
         person.office.replica.state_of_things = BROKEN
@@ -161,7 +168,7 @@ async def test_ten_thousand_jobs_are_sixty_rows_and_one_step_to_any(browser):
         await person.play("/jobs")
         await expect(page.get_by_text("1–60 of 10,000 jobs")).to_be_visible()
         assert await page.locator("*").count() < 4000
-        await page.get_by_label("Find jobs").fill("07777")
+        await page.get_by_label("Search jobs").fill("07777")
         await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
         await page.get_by_role("link", name=LONG % 7777, exact=True).click()
         heading = page.get_by_role("heading", level=1)

@@ -14,11 +14,11 @@ STATES = {
     "GET /": [
         "/",
         "/ | press Run again: *",
-        "/ | press You and how pages look",
+        "/ | press Account and display settings",
         "/ | key ?",
         "/ | key Control+k | see nightly backup",
-        "/ | key Control+k | type nobody is called so | see Nothing is called like that",
-        "/ | session ends | see Your session has ended",
+        "/ | key Control+k | type nobody is called so | see No matches",
+        "/ | session ends | see Your session has expired",
     ],
     "GET /day": ["/day"],
     "GET /find": ["/find", "/find?q=crm", "/find?q=nothing"],
@@ -32,18 +32,18 @@ STATES = {
     "GET /jobs/new": [
         "/jobs/new",
         "/jobs/new | fill Schedule: 99 * * * * | see is not between",
-        "/jobs/new | fill Name: by hand | press Check | see exists already",
-        "/jobs/new | press Try it | see Nothing written yet",
-        "/jobs/new | fill Script:  | press Try it | see Not tried",
-        "/jobs/new | fill Script:  #!/bin/sh | see counts only at the very beginning",
-        "/jobs/new | fill Name: lost? | rest | go /jobs/new | see was not saved",
+        "/jobs/new | fill Name: by hand | press Validate | see already exists",
+        "/jobs/new | press Test run | see No logs yet",
+        "/jobs/new | fill Script:  | press Test run | see Test run not started",
+        "/jobs/new | fill Script:  #!/bin/sh | see is not at the very start",
+        "/jobs/new | fill Name: lost? | rest | go /jobs/new | see unsaved draft",
     ],
     "GET /jobs/import": ["/jobs/import"],
     "POST /jobs/import": [
-        "/jobs/import | press Show what comes of it | see Nothing is made yet",
-        "/jobs/import | fill Text: 5 4 * * * /opt/sweep.sh | fill User: ada | press Show what comes of it | see 04:05",
-        "/jobs/import | fill Text: 99 4 * * * /opt/sweep.sh | press Show what comes of it | see refused",
-        "/jobs/import | fill Text: 7 4 * * * /opt/swept.sh | press Show what comes of it | press Import the ticked jobs | see 1 job was imported",
+        "/jobs/import | press Preview | see No jobs imported",
+        "/jobs/import | fill Content: 5 4 * * * /opt/sweep.sh | fill User: ada | press Preview | see 04:05",
+        "/jobs/import | fill Content: 99 4 * * * /opt/sweep.sh | press Preview | see rejected",
+        "/jobs/import | fill Content: 7 4 * * * /opt/swept.sh | press Preview | press Import selected jobs | see 1 job was imported",
     ],
     "POST /jobs/new": ["/jobs/new | fill Schedule: 99 * * * * | press Save"],
     "GET /jobs/{job}": [
@@ -58,7 +58,7 @@ STATES = {
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
-        "/jobs/resting/edit | open Add value 6",
+        "/jobs/resting/edit | open Add parameter 6",
         "/jobs/crm-sync/edit?version=1",
     ],
     "POST /jobs/{job}/edit/review": [f"{EDIT} | fill Schedule: 0 3 * * * | press Review changes"],
@@ -72,33 +72,33 @@ STATES = {
         "/jobs/stock/run?continue={flow}",
     ],
     "POST /jobs/{job}/run": [
-        "/jobs/resting/run | choose Machine: n3 | press Run",
+        "/jobs/resting/run | choose Node: n3 | press Run",
         "/jobs/resting/run | fill DAYS: 1,500 | press Run | see could be 1500 or 1.500",
-        "/jobs/resting/run | fill When: 2020-01-31T22:00 | press Run | see is over",
+        "/jobs/resting/run | fill Start time: 2020-01-31T22:00 | press Run | see is in the past",
     ],
     "GET /jobs/{job}/addresses": [f"{JOB}/addresses"],
     "POST /jobs/{job}/addresses": [
-        f"{JOB}/addresses | fill What it is for: gitlab | press Make the address | see Copy it now",
-        f"{JOB}/addresses | fill What it is for: host | choose What it does: takes reports of runs elsewhere | press Make the address | see $?",
-        f"{JOB}/addresses | fill What it is for:   | press Make the address",
+        f"{JOB}/addresses | fill Name: gitlab | press Create URL | see Copy the URL now",
+        f"{JOB}/addresses | fill Name: host | choose Type: Ping URL (reports external runs) | press Create URL | see $?",
+        f"{JOB}/addresses | fill Name:   | press Create URL",
     ],
     "GET /jobs/{job}/why": [f"{JOB}/why", f"{JOB}/why?at=2026-03-29T02:30", f"{JOB}/why?at=soon"],
     "POST /jobs/bulk/{action}": [
         "/jobs | press Delete…",
-        "/jobs | tick All | press Delete…",
-        "/jobs | tick All | press Delete… | fill Type: 1 | press Delete *",
+        "/jobs | tick Select all | press Delete…",
+        "/jobs | tick Select all | press Delete… | fill Type: 1 | press Delete *",
         "/day | press Spread *",
-        "/jobs?tag=team-a | tick All | press Pause… | press Pause 3 jobs",
+        "/jobs?tag=team-a | tick Select all | press Pause… | press Pause 3 jobs",
     ],
     "GET /calendars": ["/calendars", "/calendars | as eve"],
     "GET /calendars/new": ["/calendars/new"],
     "POST /calendars/new": [
-        "/calendars/new | fill Name: a | fill Dates: soon | fill Address: x | press Save",
-        "/calendars/new | fill Name: a | fill Dates: 12-25 | press Look first | see 25 Dec",
+        "/calendars/new | fill Name: a | fill Dates: soon | fill Calendar URL: x | press Save",
+        "/calendars/new | fill Name: a | fill Dates: 12-25 | press Preview | see 25 Dec",
     ],
     "GET /calendar/{name}": [
         "/calendar/office?month=2026-12 | see 22:00 – 24:00",
-        "/calendar/freeze?month=2027-01 | see It cannot be read from",
+        "/calendar/freeze?month=2027-01 | see Cannot fetch the calendar from",
         "/calendar/office | press Delete",
         "/calendar/gone",
     ],
@@ -121,12 +121,12 @@ STATES = {
         "/runs/{missed}",
         "/runs/{flow}",
         "/runs/{asked}",
-        "/runs/{asked} | press Refuse",
-        "/runs/{asked} | as eve | go /runs/{asked} | see has to approve it",
+        "/runs/{asked} | press Reject",
+        "/runs/{asked} | as eve | go /runs/{asked} | see must approve the run",
     ],
     "GET /flows/{flow}": [
         "/flows/{flow}",
-        "/flows/{flow} | press Go on from here: stock | see stock runs again",
+        "/flows/{flow} | press Retry from here: stock | see Retrying stock",
     ],
     "GET /logs": ["/logs", "/logs?q=ok", "/logs?q=nothing", "/logs?q=(&regex=true"],
     "GET /nodes": [
@@ -140,13 +140,13 @@ STATES = {
     "GET /cluster": [
         "/cluster",
         "/cluster | press Pause",
-        "/cluster | level 1 | go /cluster | see Upgrade under way | level 2",
+        "/cluster | level 1 | go /cluster | see Upgrade in progress | level 2",
     ],
     "GET /cluster/join-token": ["/cluster/join-token"],
-    "POST /cluster/join-token": ["/cluster | press Add a machine"],
+    "POST /cluster/join-token": ["/cluster | press Add node"],
     "GET /cluster/drill": [
         "/cluster/drill",
-        "/cluster/drill | press Hand over",
+        "/cluster/drill | press Transfer",
         "/cluster/drill | press Freeze",
         "/cluster/drill?since=2026-01-01T00:00:00Z&from=n2&term=3",
         "/ | as eve | go /cluster/drill",
@@ -158,44 +158,44 @@ STATES = {
     "GET /settings": [
         "/settings",
         "/settings | press Remove: eve",
-        "/settings | press Sign everybody out",
+        "/settings | press Sign out all users",
         "/settings | press Rotate: a operator",
         "/settings | press Revoke: a operator",
         "/settings | press Delete: DB_PASSWORD",
     ],
     "POST /settings/password": [
-        "/settings | open Change your password | fill Present password: wrong | fill New password: long enough | fill New password again: not the same | press Change the password"
+        "/settings | open Change your password | fill Current password: wrong | fill New password: long enough | fill Confirm new password: not the same | press Change password"
     ],
     "POST /settings/users": [
-        "/settings | open Add a user | fill Name: eve | fill Password: long enough | press Add the user"
+        "/settings | open Add a user | fill Username: eve | fill Password: long enough | press Add user"
     ],
     "GET /settings/users/{name}": ["/settings | press eve"],
-    "POST /settings/users/{name}": ["/settings/users/eve | fill Limited to: king: * | press Save"],
+    "POST /settings/users/{name}": ["/settings/users/eve | fill Grants: king: * | press Save"],
     "POST /settings/tokens": [
-        "/settings | open Create a token | fill Name: nagios | press Create the token",
-        "/settings | open Create a token | fill Name: x | fill Limited to: king: * | press Create the token",
+        "/settings | open Create a token | fill Name: nagios | press Create token",
+        "/settings | open Create a token | fill Name: x | fill Grants: king: * | press Create token",
     ],
     "POST /settings/tokens/{id}/rotate": ["/settings | press Rotate: a operator | press Rotate"],
     "POST /settings/secrets": [
-        "/settings | open Set a secret | fill Name: not a name | fill Value: x | press Set the secret"
+        "/settings | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
     ],
-    "POST /settings/label-limits": ["/settings | fill Limits: gpu many | press Save the limits"],
+    "POST /settings/label-limits": ["/settings | fill Limits: gpu many | press Save limits"],
     "GET /settings/notifications": [NOTIFY, f"{NOTIFY} | press Delete: chat"],
     "GET /settings/notifications/channels": [f"{NOTIFY}/channels"],
-    "POST /settings/notifications": [f"{NOTIFY} | fill Port: 99999999 | press Save the settings"],
+    "POST /settings/notifications": [f"{NOTIFY} | fill Port: 99999999 | press Save settings"],
     "POST /settings/notifications/channels": [
-        f"{NOTIFY} | open Set a channel | fill Name: mail | press Set the channel"
+        f"{NOTIFY} | open Add or replace a channel | fill Name: mail | press Save channel"
     ],
     "GET /login": ["/ | session ends | go /login"],
     "POST /login": [
-        "/ | session ends | go /login | fill Name: ada | fill Password: x | press Sign in",
-        "/jobs/new | fill Name: kept | session ends | press Save | fill Name: ada | fill Password: correct horse battery | press Sign in",
+        "/ | session ends | go /login | fill Username: ada | fill Password: x | press Sign in",
+        "/jobs/new | fill Name: kept | session ends | press Save | fill Username: ada | fill Password: correct horse battery | press Sign in",
     ],
     "GET /login/oidc": ["/ | session ends | go /login/oidc"],
     "GET /login/oidc/callback": ["/ | session ends | go /login/oidc/callback?error=denied"],
     "GET /setup": ["/setup?token={setup}", "/setup?token=old"],
     "POST /setup": [
-        "/setup?token={setup} | fill Name: zoe | fill Password: short | press Create the account"
+        "/setup?token={setup} | fill Username: zoe | fill Password: short | press Create account"
     ],
 }
 """By the route that answers with the page. The first line of a GET route is the page as it is mostly seen."""

@@ -1,0 +1,86 @@
+"""Labels that the web UI derives itself: job states, upstream jobs, and what it collapses."""
+
+import re
+
+import pytest
+from page_visitor import on_one_line
+
+from croncord.web.charts import Quorum
+
+
+def badges(html):
+    found = re.findall(r'<span class="badge [^>]*>.*?</svg>(.*?)</span>', on_one_line(html))
+    return [word.strip() for word in found]
+
+
+@pytest.mark.parametrize("path", ["/jobs", "/jobs/backup", "/find?q=backup"])
+async def test_a_job_that_never_ran_is_not_shown_as_queued(visitor, path):
+    await visitor.office.job()
+    await visitor.sign_in()
+    assert badges(await visitor.text(path))[0] == "Not run yet"
+    await visitor.office.run()
+    assert badges(await visitor.text(path))[0] == "Queued"
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({}, "No schedule (runs on demand)"),
+        ({"after": [{"job": "a"}]}, "After a succeeds"),
+        (
+            {"after": [{"job": "a", "on": "failure"}, {"job": "b", "on": "always"}]},
+            "After a fails or b finishes",
+        ),
+        (
+            {"after": [{"job": name} for name in "abcde"], "after_mode": "all"},
+            "After a succeeds and b succeeds and c succeeds and 2 more upstream jobs",
+        ),
+    ],
+)
+async def test_a_job_without_a_schedule_names_its_upstream_jobs(visitor, fields, expected):
+    for name in "abcde":
+        await visitor.office.job(name, schedule="@daily")
+    await visitor.office.job("load", schedule="@manual", **fields)
+    await visitor.sign_in()
+    for path in ("/jobs", "/jobs/load"):
+        assert f">{expected}<" in await visitor.text(path)
+
+
+async def test_the_run_page_collapses_scheduler_details(visitor):
+    await visitor.office.job()
+    run = await visitor.office.ran("backup", b"done\n")
+    await visitor.sign_in()
+    page = on_one_line(await visitor.text(f"/runs/{run}"))
+    (details,) = re.findall(r"<details>\s*<summary[^>]*>Scheduler details.*?</details>", page)
+    visible = page.replace(details, "")
+    for label in (">Created<", ">Assigned<", ">Claimed<", ">Logs stored on<"):
+        assert label in details
+        assert label not in visible
+    for label in (">Scheduled<", ">Started<", ">Finished<"):
+        assert label in visible
+
+
+async def test_the_summary_of_a_running_run_shows_when_it_started(visitor):
+    await visitor.office.job()
+    run = await visitor.office.run()
+    await visitor.office.launch(run["id"])
+    await visitor.sign_in()
+    summary = (await visitor.text(f"/runs/{run['id']}")).partition("Scheduler details")[0]
+    assert re.findall("<b>(.*?)</b>", summary) == ["Scheduled", "Started", "Running"]
+
+
+async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(visitor):
+    await visitor.office.job()
+    run = await visitor.office.run()
+    await visitor.sign_in()
+    assert "Cancel this run?" in await visitor.text(f"/runs/{run['id']}")
+    await visitor.office.launch(run["id"])
+    assert "Kill this run?" in await visitor.text(f"/runs/{run['id']}")
+
+
+async def test_the_overview_states_the_fault_tolerance_once(visitor):
+    await visitor.sign_in()
+    page = await visitor.text("/")
+    assert page.count("tolerate") == 1
+    for voters in (1, 2):
+        assert Quorum(voters, voters).sentence not in page
