@@ -101,7 +101,7 @@ def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_
         fleet.roll(fleet.old, fleet.new)
         fleet.roll(fleet.new, fleet.old)
         done = croncord("secret", "reseal", "--url", node.url, "--token", TOKEN)
-        assert (done.returncode, done.stdout.split(";")[0]) == (0, "Sealed 1 anew")
+        assert (done.returncode, done.stdout.split(";")[0]) == (0, "Re-encrypted 1 secret")
         run_everywhere(fleet)
         fleet.roll(fleet.new)
 

@@ -25,6 +25,14 @@ pytestmark = pytest.mark.cluster
 
 EACH_RELEASE = pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
 
+REWORDED = {
+    "0 of 1 node match now": "0 of 1 node match",
+    "1 of 1 node matches now": "1 of 1 node matches",
+    "a run of reviewed waits for approval": "a run of reviewed is waiting for approval",
+    "mends works again": "mends recovered",
+}
+"""Old and present wording of `text` fields. They are not stored: a node words them for each response."""
+
 
 def recorded(release) -> dict:
     return json.loads(lzma.decompress((release.data / "answers.json.xz").read_bytes()))
@@ -47,6 +55,8 @@ def missing(was, now, path="") -> list[str]:
     if isinstance(was, list) and isinstance(now, list) and was and isinstance(was[0], dict):
         found = dict(_by_name(now))
         return [it for name, each in _by_name(was) for it in missing(each, found.get(name), path)]
+    if path.endswith(".text"):
+        was = REWORDED.get(was, was)
     return [] if was == now else [f"{path} was {was!r} and is {now!r}"]
 
 
