@@ -169,7 +169,7 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
                 )
             )
     if any(period.start >= period.end for period in spec.periods):
-        errors.append(FieldError("periods", "must end after they start"))
+        errors.append(FieldError("periods", "each period must end after it starts"))
     if not may_be_empty and not (spec.dates or spec.weekdays or spec.times or spec.periods):
         errors.append(
             FieldError("", "a calendar needs at least one of dates, weekdays, times or periods")

@@ -214,9 +214,9 @@ class ClusterClock:
         was_right = self._verdict.is_of_machine
         if was_right and not verdict.is_of_machine:
             sides = (
-                "the other nodes disagree with it"
+                "the other nodes report a different time"
                 if verdict.is_settled
-                else "no other node confirms it"
+                else "no other node confirms its time"
             )
             ahead = _by(told - verdict.origin, "ahead", "behind")
             log.warning("ignoring this node's system clock: it is %s, and %s", ahead, sides)

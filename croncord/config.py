@@ -332,7 +332,8 @@ def check(settings: Settings) -> None:
     }
     if settings.http == settings.raft:
         raise ConfigError(
-            f"http and raft are both set to {settings.http}", hint="Use a different port for each."
+            f"http and raft are both set to {settings.http}",
+            hint="Use different ports for http and raft.",
         )
     _check_group(settings)
     exposed = sorted(key for key, host in hosts.items() if not is_loopback(host))
@@ -369,11 +370,10 @@ def check(settings: Settings) -> None:
 
 
 def _check_counts(settings: Settings) -> None:
-    for name, nothing in (("max_runs", "no limit"), ("output_bytes", "half of the file system")):
-        if getattr(settings, name) < 0:
-            raise ConfigError(
-                f"{name} is {getattr(settings, name)}, but must be 0 ({nothing}) or greater"
-            )
+    half = "run logs may use up to half of the disk's total size"
+    for name, nothing in (("max_runs", "no limit"), ("output_bytes", half)):
+        if (value := getattr(settings, name)) < 0:
+            raise ConfigError(f"{name} is {value}, but must be 0 or greater (0 means {nothing})")
 
 
 def _check_group(settings: Settings) -> None:

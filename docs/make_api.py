@@ -18,12 +18,12 @@ INTRODUCTION = """\
 
 You can use the HTTP API to manage jobs, runs, nodes and users from your own programs. Every node serves the API under
 `/api/v1` and publishes an OpenAPI document at `/api/v1/openapi.json`. This page lists all [endpoints](#endpoints) and
-[schemas](#schemas). It is generated from the OpenAPI document by `docs/make_api.py`, so do not edit it by hand.
+[schemas](#schemas). It is generated from the OpenAPI document by `docs/make_api.py`, so do not edit it manually.
 
 ## Authentication
 
 Send an API token in the `Authorization` header. On a node, you can use the admin token from the data directory. To call
-the API from another host, create a token with `croncord token create`.
+the API from another host, create a token with `croncord token create NAME`.
 
 ```
 TOKEN=$(cat /var/lib/croncord/admin.token)

@@ -32,6 +32,6 @@ async def _run(call: Call, args: argparse.Namespace) -> int:
             if client.stale is not None:
                 node, seconds = client.stale
                 note(
-                    f"note: no quorum confirmed this data in time; "
+                    f"note: this data may be out of date, because no quorum confirmed it in time; "
                     f"showing the local copy on {node}, which is {seconds} s old"
                 )

@@ -280,7 +280,7 @@ def _untrusted(url: URL, error: Exception) -> Unreachable:
             hint="Pass the cluster's CA certificate with --ca FILE or CRONCORD_CA_FILE. It is the ca.pem from "
             "`croncord cluster init-tls`. Each node also has a copy in its data directory.",
         )
-    hint = "Use a host name or IP address listed in the certificate, or renew it with `croncord cluster init-tls`."
+    hint = "Use a host name or IP address listed in the certificate, or renew the certificate with `croncord cluster init-tls`."
     return Unreachable(f"{url}: the node's certificate is not valid: {os_error_text}", hint=hint)
 
 

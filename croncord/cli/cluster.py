@@ -83,7 +83,7 @@ def add_join_token(verbs: Verbs[Any]) -> None:
         verbs,
         "join-token",
         connected(make_join_token),
-        "create a join token and print the command to run on a new node; it is shown only once",
+        "create a join token and print the command that adds a new node to the cluster; the token is shown only once",
         example="croncord cluster join-token\n"
         "croncord cluster join-token --expires 1d --uses 5 --role observer\n"
         "croncord cluster join-token --settings | ssh n2 'cat >> /etc/croncord/croncord.toml'",
@@ -103,7 +103,7 @@ def add_join_token(verbs: Verbs[Any]) -> None:
     verb.add_argument(
         "--role",
         choices=get_args(NodeRole),
-        help="role of the new node; auto makes it a voter if there are fewer than five; "
+        help="role of the new node; auto makes it a voter (it counts toward the quorum) if the cluster has fewer than five voters;  "
         "default: the role that the node requests",
     )
     verb.add_argument(
@@ -138,12 +138,12 @@ _CHANGES = {
     ),
     "resume": ("resume a paused cluster", "Cluster resumed. Runs start again when they are due."),
     "hold-level": (
-        "hold the cluster feature level during an upgrade, so that you can still roll back",
+        "keep a new release's features disabled (hold the cluster feature level), so that you can roll back the upgrade",
         "Feature level held. The new release's features stay disabled, and every node can be rolled back.",
     ),
     "release-level": (
-        "release the feature level hold; once all nodes are upgraded, you cannot roll back",
-        "Hold released. The feature level rises as soon as all nodes run the new release.",
+        "undo hold-level: enable the new release's features once all nodes are upgraded; after that, you cannot roll back",
+        "Hold released. The new features are enabled as soon as all nodes run the new release.",
     ),
     "transfer-leader": (
         "transfer leadership to another node (manual failover)",
@@ -274,8 +274,8 @@ async def change_cluster(client: Client, args: argparse.Namespace) -> None:
         say_json(answer)
     elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
         say(
-            "Feature level held for the next upgrade. The last upgrade is already complete: "
-            "to roll it back, restore a backup."
+            "Feature level held. The hold applies only to the next upgrade, because the last upgrade is already complete. "
+            "To roll back the last upgrade, restore a backup."
         )
     else:
         say(_CHANGES[args.verb][1])

@@ -51,7 +51,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "files",
         nargs="*",
         metavar="FILE|DIR",
-        help="crontab file, or - for standard input; for a directory, the files that cron would read",
+        help="crontab file, directory of crontabs (imports the files that cron would read), or - for standard input",
     )
     verb.add_argument(
         "--all",
@@ -75,7 +75,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--node",
         default="",
         metavar="NAME",
-        help="node that the crontabs come from and that their jobs run on; default: this host",
+        help="node that the crontabs come from; the imported jobs run on this node; default: this host",
     )
     where.add_argument("--any-node", action="store_true", help="let the jobs run on any node")
     verb.add_argument(

@@ -31,7 +31,7 @@ def say_understood(items: Sequence[ImportedLine], where: str) -> None:
             say(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
     if any(item.spec for item in items):
         say("As with cron, missed runs are skipped.")
-        say("Unlike cron, CronCord treats a non-zero exit status as a failed run.")
+        say("Unlike cron, CronCord treats a non-zero exit code as a failed run.")
     say()
 
 

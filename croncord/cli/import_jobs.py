@@ -68,7 +68,7 @@ def _add(
         "--tz",
         default="UTC",
         metavar="ZONE",
-        help="time zone of the old servers, used for jobs without their own; default: UTC",
+        help="time zone of the old scheduler's servers, used for jobs that do not specify a time zone; default: UTC",
     )
     verb.add_argument("--prefix", default="", metavar="TEXT", help="prefix for the job names")
     verb.add_argument(

@@ -44,7 +44,7 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
         verbs,
         "init-tls",
         init_tls,
-        "create a cluster CA and a TLS certificate for each node; matching valid ones are reused",
+        "create a cluster CA and a TLS certificate for each node; existing certificates are reused if they are still valid for the same hosts",
         example=_EXAMPLE,
     )
     verb.add_argument(
@@ -68,7 +68,7 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
         action=_AddHosts,
         nargs="+",
         metavar="HOST",
-        help="host names and IP addresses of the preceding --name; localhost is always included",
+        help="host names and IP addresses of the node in the preceding --name; localhost is always included",
     )
     verb.add_argument(
         "--renew", action="store_true", help="renew the certificates even if they are still valid"

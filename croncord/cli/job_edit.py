@@ -51,7 +51,7 @@ class Draft:
             ) from e
         if status != 0:
             raise ConfigError(
-                f"the editor {editor!r} exited with status {status}; nothing was changed"
+                f"the editor {editor!r} failed with exit code {status}; nothing was changed"
             )
         text = read_text(self.path)
         return text if text.strip() and text != self._original else None

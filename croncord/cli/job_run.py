@@ -40,7 +40,7 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
         "--at",
         default="",
         metavar="TIME",
-        help="time to explain, in the job's time zone unless it has an offset; default: now",
+        help="scheduled time that you want explained, in the job's time zone unless it has an offset; default: now",
     )
 
 

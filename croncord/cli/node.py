@@ -17,7 +17,7 @@ _STATES = ("up", "down", "draining", "joining")
 _LEVELS = ("debug", "info", "warning", "error", "default")
 _FORCE = (
     "remove the node even if it has active runs; "
-    "depending on the job, they are marked lost or restarted on another node"
+    "each run is marked lost or restarted on another node, depending on the job's --delivery setting"
 )
 
 
@@ -74,7 +74,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         dest="for_seconds",
         type=duration,
         metavar="DURATION",
-        help="revert after this time; default: until `croncord node log-level default`",
+        help="restore the configured log level after this time; default: keep the new log level until you run `croncord node log-level default`",
     )
     leave = add_verb(
         verbs,

@@ -111,7 +111,7 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
         before = [node for node in found if node["draining"]]
         if before:
             note(
-                f"Already draining: {_named(before)}. Undraining this label will undrain these nodes too."
+                f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
             )
         await _warn_of_lost_majority(client, names)
         if args.wait:

@@ -73,18 +73,18 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         "--address",
         default="",
         metavar="URL",
-        help="the URL, if it is not secret, such as that of a self-hosted server",
+        help="the channel's URL; use this option only if the URL is not secret, such as the address of a self-hosted server",
     )
     put.add_argument(
         "--key-file",
         metavar="FILE|-",
-        help="pagerduty, opsgenie, telegram and ntfy: read the key from this file",
+        help="for pagerduty, opsgenie, telegram and ntfy channels: read the key from this file",
     )
-    put.add_argument("--chat", default="", metavar="ID", help="telegram: the chat ID")
+    put.add_argument("--chat", default="", metavar="ID", help="for telegram channels: the chat ID")
     put.add_argument(
         "--body-file",
         metavar="FILE|-",
-        help="webhook: file with a custom JSON body to send instead of the default payload",
+        help="for webhook channels: file with a custom JSON body to send instead of the default payload",
     )
     put.add_argument(
         "--to",
@@ -92,13 +92,13 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         type=entries,
         default=[],
         metavar="ADDRESS",
-        help="email: recipient address; repeatable",
+        help="for email channels: recipient address; repeatable",
     )
     put.add_argument(
         "--command",
         default="",
         metavar="NAME",
-        help="command: a name defined with `serve --notify-command`",
+        help="for command channels: the name of a command defined with `serve --notify-command`",
     )
     delete = add_verb(
         verbs,

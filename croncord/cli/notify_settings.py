@@ -36,7 +36,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         "--on",
         action="append",
         choices=JOB_KINDS,
-        help="events that send a notification, for jobs that do not set their own; repeatable",
+        help="events that send a notification, for jobs that do not set --notify-on; repeatable",
     )
     verb.add_argument(
         "--channel",

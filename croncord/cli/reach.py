@@ -20,7 +20,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         default=[],
         metavar="TAG",
         dest="tags",
-        help="limit the role to jobs with this tag; repeatable, and a job needs only one of the tags",
+        help="limit the role to jobs with this tag; repeat to include jobs with any of several tags",
     )
     verb.add_argument(
         "--run-as",
@@ -28,7 +28,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         type=entries,
         default=[],
         metavar="USER",
-        help="with --tag: the operator's jobs may run only as this OS user; repeatable",
+        help="let this operator's jobs run only as this OS user; requires --tag; repeatable",
     )
     verb.add_argument(
         "--run-on",
@@ -36,7 +36,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         type=entries,
         default=[],
         metavar="LABEL=VALUE",
-        help="with --tag: the operator's jobs may run only on nodes with this label; repeatable",
+        help="let this operator's jobs run only on nodes with this label; requires --tag; repeatable",
     )
 
 

@@ -100,8 +100,8 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--skipped",
         choices=("all", "none", "series", "unpaused"),
-        help="how to list skipped runs: all lists each one, none hides them, series collapses "
-        "long series into one line, unpaused is like series but hides the runs of paused jobs; "
+        help="how to list skipped runs: 'all' lists each one; 'none' hides them; 'series' collapses "
+        "many consecutive ones into one line; 'unpaused' is like 'series' but hides the runs of paused jobs; "
         "default: series, or all with --json",
     )
     parser.add_argument(
@@ -198,7 +198,7 @@ def summary(run: dict[str, Any]) -> str:
         sentence += f" after {words.took(run['duration_ms'])}"
     if state == RunState.FAILED and exit_words(run) != "-":
         ended = exit_words(run)
-        sentence += f", {ended}" if ended.startswith("signal") else f", exit status {ended}"
+        sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
     return sentence + "."
 
 

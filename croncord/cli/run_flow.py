@@ -18,7 +18,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         verbs,
         "workflow",
         connected(show_flow),
-        "show the workflow (DAG) that a run belongs to, with the state of each step",
+        "show the state of each step in the workflow (DAG) that a run belongs to",
         example="croncord run workflow 06kh1v7qbs8n2g5m9k3d0r4c",
     )
     flow.add_argument("run", metavar="RUN", help="run ID")
@@ -27,7 +27,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         verbs,
         "continue",
         connected(continue_flow),
-        "retry a workflow from a step that did not succeed; its downstream steps follow",
+        "retry a workflow from a step that did not succeed; the downstream steps run afterward",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
     go_on.add_argument("run", metavar="RUN", help="run ID")

@@ -45,7 +45,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         default=[],
         dest="tags",
         metavar="TAG",
-        help="limit the secret to jobs with this tag; repeatable, and a job needs only one of the tags; "
+        help="limit the secret to jobs with this tag; repeat to include jobs with any of several tags; "
         "default: unchanged",
     )
     put.add_argument(

@@ -16,7 +16,9 @@ NAMES = ("since", "until")
 def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True) -> None:
     """Add both."""
     what, zone = (
-        ("runs scheduled", "the job's time zone, or else ") if of_runs else ("entries recorded", "")
+        ("runs scheduled", "the job's time zone if you specify a job, otherwise ")
+        if of_runs
+        else ("entries recorded", "")
     )
     zone = f"a time without an offset uses {zone}this host's time zone"
     parser.add_argument(

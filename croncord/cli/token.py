@@ -27,14 +27,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "croncord token create ci --tag team-a --scope run --expires 30d",
     )
     create.add_argument("name", metavar="NAME", help="token name, such as the system that uses it")
-    add_reach_options(create, otherwise="viewer, or operator with the run or edit scope")
+    add_reach_options(create, otherwise="operator if --scope is run or edit, otherwise viewer")
     create.add_argument(
         "--scope",
         action="append",
         default=[],
         choices=get_args(Scope),
         dest="scopes",
-        help="restrict the token to this scope, within what its role allows; repeatable",
+        help="restrict the token to this scope; a scope never allows more than the token's role; repeatable",
     )
     create.add_argument(
         "--expires",

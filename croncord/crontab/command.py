@@ -75,7 +75,7 @@ def cannot_script(command: str, stdin: str | None, shell: str) -> str:
             "the command ends with a backslash, which a script would treat as a line continuation"
         )
     if stdin and not stdin.endswith("\n"):
-        return "the standard input after % would not end with a newline"
+        return "the text after % (the command's standard input) does not end with a newline, which an imported script cannot reproduce"
     if stdin and shell.rsplit("/", 1)[-1] not in HERE_SHELLS:
         return f"the text after % cannot be passed to {shell} as standard input"
     return ""

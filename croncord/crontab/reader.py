@@ -121,7 +121,7 @@ def _read(
         )
     if settings.lost:
         raise NotImported(
-            f"it depends on the variable in line {settings.lost}, which could not be imported"
+            f"this line depends on the variable in line {settings.lost}, which could not be imported"
         )
     entry = _entry(line, raw, number, settings, cron, system=system)
     return replace(entry, notes=(*notes, *entry.notes))
@@ -156,7 +156,7 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
     if name in _MAIL:
         settings.mail[name] = value
         return [
-            "CronCord sends email through notification channels instead, and stores the logs of each run"
+            f"instead of using {name}, CronCord sends email through notification channels and stores the logs of each run"
         ]
     if name in {"LOGNAME", "USER"}:
         return [f"ignored: cron does not let a crontab override {name}"]
@@ -168,7 +168,9 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
         return [f"the schedules below use the time zone {settings.timezone}, as in cronie"]
     if name == "RANDOM_DELAY":
         settings.jitter_seconds = _minutes(value) * 60
-        return ["the jobs below start with a random delay of up to that many minutes, as in cronie"]
+        return [
+            "the jobs below start with a random delay of up to RANDOM_DELAY minutes, as in cronie"
+        ]
     return _set_variable(name, value, settings)
 
 
@@ -295,8 +297,8 @@ def _command(rest: str, cron: Cron, notes: list[str]) -> tuple[str, str | None]:
         raise NotCron("there is no command before the %")
     if stdin is not None and is_cut(command):
         notes.append(
-            f"{cron.name} cuts the command off at the %, which is probably unintended "
-            "(busybox's cron does not); write \\% for a literal percent sign"
+            f"{cron.name} cuts the command off at the %, which is probably unintended; "
+            "write \\% for a literal percent sign (busybox's cron does not treat % specially)"
         )
     if len(rest) > _LONGEST_COMMAND:
         notes.append(f"the command is longer than cron's limit of {_LONGEST_COMMAND} characters")

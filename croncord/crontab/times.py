@@ -72,7 +72,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
         return _single(field, item, m, cron)
     high = _value(field, m["high"], cron)
     if low > high and not _may_fall(field, high, cron):
-        also = "; cronie runs it" if field is WEEKDAY and high == 0 else ""
+        also = " (unlike cronie)" if field is WEEKDAY and high == 0 else ""
         raise NotImported(
             f"{field.name}: the range {item!r} is descending, so {cron.name} never runs it{also}; "
             "write two ranges if it should wrap around"

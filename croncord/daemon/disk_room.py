@@ -41,7 +41,7 @@ class DiskRoom:
         is_there = self._reserve.give_up()
         if is_there:
             log.error(
-                "the disk that contains %s is full; this node released its reserved emergency space",
+                "the disk that contains %s is full; this node freed the space that it had reserved for emergencies",
                 self._data_dir,
             )
         return is_there
@@ -73,7 +73,7 @@ class DiskRoom:
         return StoreError(
             f"The disk that contains {self._data_dir} is full: {free_bytes(self._data_dir) >> 10} KiB are free, but "
             f"the node needs {needed >> 10} KiB to start",
-            hint=f"Free up disk space. Run `du -xh -d 2 {self._data_dir}` to see what this node uses.",
+            hint=f"Free up disk space. Run `du -xh -d 2 {self._data_dir}` to see this node's disk usage.",
         )
 
     async def keep(self) -> None:
@@ -91,7 +91,10 @@ class DiskRoom:
         fallback = str(self._data_dir)
         place = str(next(usable_temp_dirs(), fallback))
         if place == fallback != tempfile.tempdir:
-            log.warning("no writable temporary directory has free space; using %s", place)
+            log.warning(
+                "no writable temporary directory has free space; using %s for temporary files",
+                place,
+            )
         tempfile.tempdir = place
 
 

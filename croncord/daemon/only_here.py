@@ -48,12 +48,12 @@ class OnlyHere:
             if lacking := await self._lacking(days, ask):
                 raise Conflict(
                     f"no other node has a complete copy of the {what} for {min(lacking)}",
-                    hint="The other nodes copy them automatically.",
+                    hint="Wait for the other nodes to copy this data, which they do automatically.",
                 )
         if keys := await self._outputs():
             raise Conflict(
                 f"{len(keys)} run logs exist only on this node, for example the log of run {keys[0].run_id}",
-                hint="The other nodes copy them automatically.",
+                hint="Wait for the other nodes to copy these logs, which they do automatically.",
             )
 
     async def _lacking(self, own: _Days, ask: Callable[[str], Awaitable[_Days]]) -> set[str]:

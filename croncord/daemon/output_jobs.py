@@ -89,12 +89,12 @@ class OutputParts:
             ),
             gauge(
                 "croncord_output_copies_missing",
-                "Number of logs of finished runs that this node should store and is still fetching",
+                "Number of finished runs' logs that this node still has to copy from other nodes",
                 self._keeper.missing(),
             ),
             gauge(
                 "croncord_output_unconfirmed_bytes",
-                "Bytes of logs from this node's running scripts that a quorum has not yet written to disk",
+                "Bytes logged by this node's running scripts that are not yet on disk on a quorum of nodes",
                 self._confirming.unconfirmed_bytes(),
             ),
             gauge(

@@ -26,11 +26,11 @@ from croncord.raft.membership import last_entry, stand_alone, voters_of
 _EXAMPLE = """example:
   croncord cluster recover --data-dir /var/lib/croncord --name n1
 
-The command first contacts the other members. It fails if this node and the members that respond
-form a majority of the voters.
+The command first contacts the other nodes. If this node and the nodes that respond form a majority
+of the voters, quorum is not lost and the command fails.
 
-Run it on only ONE stopped node: the surviving node with the newest Raft entry. To see a node's
-last entry, run the command there and do not confirm the prompt; nothing is changed.
+Recover only ONE stopped node: the surviving node with the newest Raft entry. To see a node's
+last entry without changing anything, run the command there and do not confirm the prompt.
 
 After the recovery, start that node normally. Then join the other nodes to it with empty data
 directories (see `croncord cluster join-token`)."""
@@ -42,15 +42,21 @@ def add_parser(nouns: Nouns[Any]) -> None:
     verb = verbs.add_parser(
         "recover",
         help="recover from permanent loss of quorum (run on a stopped node)",
-        description="Make this stopped node the only voter after a majority of voters is permanently lost.",
+        description="Recover a cluster that has permanently lost a majority of its voting nodes (voters).\n"
+        "This stopped node becomes the only voter.",
         epilog=_EXAMPLE,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     verb.set_defaults(handler=recover)
     verb.add_argument(
-        "--config", type=Path, metavar="FILE", help="TOML configuration file, as for `serve`"
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="TOML configuration file, same as in `croncord serve`",
     )
-    verb.add_argument("--data-dir", metavar="DIR", help="data directory, as for `serve`")
+    verb.add_argument(
+        "--data-dir", metavar="DIR", help="data directory, same as in `croncord serve`"
+    )
     verb.add_argument("--name", help="name of this node (default: read from the data directory)")
     verb.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     add_restore(verbs)

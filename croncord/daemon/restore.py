@@ -64,35 +64,45 @@ def add_restore(verbs: Verbs[Any]) -> None:
         action="store_true",
         help="verify the backup and show its contents without restoring",
     )
-    add("--config", type=Path, metavar="FILE", help="TOML configuration file, as for `serve`")
-    add("--data-dir", metavar="DIR", help="data directory, as for `serve`")
-    add("--name", help="name of this node, as for `serve` (default: the host name)")
-    add("--http", metavar="HOST:PORT", help="HTTP listen address, as for `serve`")
-    add("--raft", metavar="HOST:PORT", help="Raft listen address, as for `serve`")
+    add(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="TOML configuration file, same as in `croncord serve`",
+    )
+    add("--data-dir", metavar="DIR", help="data directory, same as in `croncord serve`")
+    add("--name", help="name of this node, same as in `croncord serve` (default: the host name)")
+    add("--http", metavar="HOST:PORT", help="HTTP listen address, same as in `croncord serve`")
+    add("--raft", metavar="HOST:PORT", help="Raft listen address, same as in `croncord serve`")
     add(
         "--peer",
         action="append",
         metavar="NAME=RAFT_ADDR,HTTP_URL",
-        help="initial member of the new cluster, as for `serve`; repeatable",
+        help="initial member of the new cluster, same as in `croncord serve`; repeatable",
     )
-    add("--secret-file", metavar="FILE", help="file with the new cluster's secret, as for `serve`")
+    add(
+        "--secret-file",
+        metavar="FILE",
+        help="file with the new cluster's secret, same as in `croncord serve`",
+    )
     add(
         "--old-secret-file",
         type=Path,
         metavar="FILE",
-        help="file with the old cluster's secret, if the new cluster uses a different one; stored secrets are "
-        "re-encrypted",
+        help="file with the old cluster secret, if it differs from the new cluster secret; the job secrets in the "
+        "backup are then re-encrypted with the new cluster secret",
     )
     add(
         "--without-secrets",
         action="store_true",
-        help="restore even though the old cluster secret is lost; you must set every stored secret again",
+        help="restore even though the old cluster secret is lost; the job secrets in the backup cannot be decrypted, "
+        "so you must set them again",
     )
     add(
         "--catch-up",
         action="store_true",
-        help="apply each job's misfire policy to runs scheduled since the backup; runs that the old cluster started "
-        "after the backup may run again",
+        help="treat runs scheduled since the backup as missed runs and apply each job's misfire policy; this may "
+        "repeat runs that the old cluster already started",
     )
     add(
         "--paused",
@@ -157,13 +167,13 @@ def _with_readable_secrets(
     readable = {vault.key_id for vault in (old, own) if vault is not None}
     closed = [secret.name for secret in state.secrets.values() if secret.key_id not in readable]
     if closed and not args.without_secrets:
-        given = "you specified a different one" if known else "you did not specify it"
+        given = "the one you specified does not match" if known else "you did not specify it"
         raise ConfigError(
             f"cannot decrypt {plural(len(closed), 'secret')} in the backup ({', '.join(closed[:5])}): the old "
             f"cluster's secret is required, and {given}",
             hint="Pass the old cluster's secret with --secret-file (or put it in DATA_DIR/cluster.secret, mode "
-            "0600). If the new cluster uses a different secret, pass the old one with --old-secret-file. If it "
-            "is lost, use --without-secrets to restore everything else.",
+            "0600). If the new cluster uses a different secret, pass the old one with --old-secret-file. If the "
+            "old secret is lost, use --without-secrets to restore everything else.",
         )
     own = own or SecretVault(standing.make_secret())
     if old is not None and old.key_id != own.key_id:

@@ -52,7 +52,9 @@ async def become_worker(
 
     await _repeat(check, clock)
     probe.withheld = "about to become a worker"
-    log.info("this node accepts no new runs and will become a worker when its active runs finish")
+    log.info(
+        "this node has stopped accepting runs and will become a worker when its active runs finish"
+    )
     await agent.finish()
     await _repeat(change, clock)
 

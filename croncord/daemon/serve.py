@@ -46,9 +46,9 @@ _EXAMPLES = """examples:
 You can also set options with CRONCORD_<NAME> environment variables or in the TOML file passed to
 --config. Flags override environment variables, which override the file.
 
-On SIGTERM or SIGINT, the node transfers leadership, stops accepting runs and exits with status 0.
+On SIGTERM or SIGINT, the node transfers leadership, stops accepting runs and exits with code 0.
 Running jobs continue, and the node picks them up again when it restarts. SIGHUP reloads the TLS
-certificate and the log level. Restarting does not help after exit status 78 (invalid
+certificate and the log level. Restarting does not help after exit code 78 (invalid
 configuration) or 79 (this node was removed from its cluster)."""
 
 
@@ -67,7 +67,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--config",
         type=Path,
         metavar="FILE",
-        help="TOML configuration file with any of these settings",
+        help="TOML configuration file, which can set the options of this command",
     )
     add(
         "--name",
@@ -115,13 +115,13 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--peer",
         action="append",
         metavar="NAME=RAFT_ADDR,HTTP_URL",
-        help="initial member of the cluster; repeat for every member, including this node",
+        help="one of the nodes that form a new cluster; repeat for each of them, including this node",
     )
     add(
         "--join",
         action="append",
         metavar="URL",
-        help="URL of a member of the cluster to join; repeatable; only needed on first start",
+        help="join an existing cluster through the node at this URL; repeatable; only needed on first start",
     )
     add(
         "--join-token-file",
@@ -149,12 +149,13 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add(
         "--tls-mode",
         choices=["require", "allow"],
-        help="use allow to also accept connections without TLS while you migrate a cluster to TLS (default: require)",
+        help="whether connections must use TLS; `allow` also accepts unencrypted connections, for use while you "
+        "migrate a cluster to TLS (default: require)",
     )
     add(
         "--bootstrap-token-file",
         metavar="FILE",
-        help="file whose content becomes an admin API token on the very first start",
+        help="file that contains an admin API token to create on the very first start",
     )
     add(
         "--role",
@@ -171,7 +172,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--output-bytes",
         type=int,
         metavar="N",
-        help="disk space for run logs on this node, in bytes (default: half of the file system)",
+        help="maximum disk space for run logs on this node, in bytes (default: half of the disk's total size)",
     )
     add(
         "--notify-command",
@@ -214,7 +215,7 @@ def _add_oidc_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--oidc-client-secret-file",
         metavar="FILE",
-        help="file with the client secret, if there is one",
+        help="file with the OIDC client secret, if the identity provider issued one",
     )
     add(
         "--oidc-name",
@@ -225,17 +226,17 @@ def _add_oidc_options(parser: argparse.ArgumentParser) -> None:
         "--oidc-scope",
         action="append",
         metavar="SCOPE",
-        help="scope to request; repeatable (default: openid, profile and email)",
+        help="OAuth scope to request from the identity provider; repeatable (default: openid, profile and email)",
     )
     add(
         "--oidc-name-claim",
         metavar="CLAIM",
-        help="claim that contains the user name (default: preferred_username, then email)",
+        help="OIDC claim that contains the user name (default: preferred_username, then email)",
     )
     add(
         "--oidc-groups-claim",
         metavar="CLAIM",
-        help="claim that contains the user's groups (default: groups)",
+        help="OIDC claim that contains the user's groups (default: groups)",
     )
     add(
         "--oidc-group",

@@ -40,14 +40,14 @@ def check_majority_is_lost(own: str, voters: frozenset[str], alive: Mapping[str,
         raise Conflict(
             f"the cluster is working and has a leader ({_list(led)}); nothing was changed",
             hint=f"Start {own} normally and it will rejoin automatically. If its data is unusable, run `croncord "
-            f"node remove {own}` on a running node, then join it again with an empty data directory.",
+            f"node remove {own}` on a running node, then join {own} again with an empty data directory.",
         )
     there = sorted(voters & alive.keys())
     majority = len(voters) // 2 + 1
     if len(there) + 1 >= majority:
         raise Conflict(
-            f"quorum is not lost: {_list(there)}, which together with {own} is a majority of the {len(voters)} "
-            "voters; nothing was changed",
+            f"quorum is not lost: {_list(there)}. Together with {own}, that is a majority of the {len(voters)} "
+            "voters, so nothing was changed",
             hint=f"Start {own} normally. If one of the responding nodes has unusable data, stop that node first.",
         )
 

@@ -86,7 +86,7 @@ class Watchdog:
             self._manager.alive()
         elif self._was_working:
             log.critical(
-                "the consensus thread is stuck or has exited; no longer sending keep-alives to the systemd watchdog"
+                "the Raft consensus thread is stuck or has exited; no longer sending keep-alives to the systemd watchdog"
             )
         self._was_working = is_working
         if self._manager.was_told_ready:

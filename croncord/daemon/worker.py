@@ -228,7 +228,7 @@ class Worker:
         """Take no new runs, see through those in hand, and have the next start join as a member."""
         self._probe.withheld = "about to become a member"
         log.info(
-            "this worker accepts no new runs and will become a member when its active runs finish"
+            "this worker has stopped accepting runs and will become a Raft member when its active runs finish"
         )
         await self._agent.finish()
         self._standing.become_members()

@@ -45,9 +45,9 @@ _PATTERNS = types.MappingProxyType(
         IONICE_PATTERN: "must be none, idle, or best-effort:0 to best-effort:7",
         CHANNEL_PATTERN: "must be letters, digits and `._-`, beginning with a letter or digit",
         ADDRESS_PATTERN: "must be an email address such as ops@example.com",
-        NODE_LABEL_PATTERN: "must be a label and its value such as disk=ssd",
+        NODE_LABEL_PATTERN: "must be a label and its value, such as disk=ssd",
         LOCK_PATTERN: (
-            "must be a name of letters, digits and `._-`, optionally with a count such as `:3`"
+            "must be a lock name (letters, digits and `._-`), optionally followed by a count, as in `disk:3`"
         ),
         r"^[A-Za-z_][A-Za-z0-9_]*$": (
             "must be letters, digits and underscores, not beginning with a digit"

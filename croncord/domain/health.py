@@ -183,7 +183,7 @@ def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
     if has_leader(cluster):
         return HealthCheck("quorum", "ok", f"{cluster['leader']} is the leader and has a quorum")
     if refusal := cluster.get("refusal"):
-        advice = "Free disk space on the node, or check `dmesg` for disk errors. It recovers automatically once writes succeed."
+        advice = "Free up space on the node's disk, or check `dmesg` for disk errors. The node recovers automatically once it can write again."
         return HealthCheck("quorum", "bad", refusal, advice)
     if elsewhere := cluster.get("elsewhere"):
         return _cut_off(cluster, elsewhere)
@@ -199,8 +199,8 @@ def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
         return HealthCheck("quorum", "bad", told, advice)
     advice = (
         f"Start nodes until {majority} of the {cluster['voters']} voters are running and can reach each other's "
-        "Raft port. If all nodes have new addresses, start one with --join and the URL of another. "
-        "Only if most voters have permanently lost their disks, see: croncord cluster recover --help"
+        "Raft port. If all nodes have new addresses, start one node with --join and the URL of another node. "
+        "Use `cluster recover` only if most voters have permanently lost their disks. See: croncord cluster recover --help"
     )
     return HealthCheck("quorum", "bad", f"{told}; {_reasons(silent)}", advice)
 
@@ -243,16 +243,22 @@ def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
     if voters == 1:
         advice = "Join two more nodes: croncord cluster join-token"
         return HealthCheck(
-            "spare", "warning", "only one voter: if it fails, the cluster stops", advice
+            "spare",
+            "warning",
+            "the cluster has only one voter (voting node): if it fails, the cluster stops",
+            advice,
         )
     tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
     if voters % 2 == 0:
         told = f"{tolerate}, the same as {_count(voters - 1, 'voter')}"
         return HealthCheck(
-            "spare", "warning", told, "Add or remove a node to get an odd number of voters."
+            "spare",
+            "warning",
+            told,
+            "Add or remove a node to get an odd number of voters (voting nodes).",
         )
     if not spare_now(cluster):
-        told = f"{tolerate}, and that limit is reached"
+        told = f"{tolerate}, and one more failure would stop the cluster"
         advice = "Restart or replace the unavailable nodes before another one fails."
         return HealthCheck("spare", "warning", told, advice)
     return HealthCheck("spare", "ok", tolerate)
@@ -272,7 +278,7 @@ def _up(nodes: Sequence[Node], *, can_remove: bool) -> list[HealthCheck]:
             found.append(HealthCheck("nodes", "warning", told, f"croncord node undrain {name}"))
         elif node["state"] == "joining":
             told = f"{name} is joining: it does not count toward the quorum until it has caught up"
-            advice = "It catches up automatically. If this persists, check its daemon log."
+            advice = "The node catches up automatically. If this persists, check its daemon log."
             found.append(HealthCheck("nodes", "warning", told, advice))
     return found
 
@@ -336,7 +342,7 @@ def _disks(nodes: Sequence[Node]) -> list[HealthCheck]:
         if percent > DISK_WARNING_PERCENT:
             verdict: Verdict = "bad" if percent > DISK_LIMIT_PERCENT else "warning"
             told = f"the disk of {node['name']} is {percent:.0f} % full"
-            advice = "Free disk space, or lower the retention of the jobs with the largest logs."
+            advice = "Free up disk space, or lower the retention of the jobs with the largest logs."
             found.append(HealthCheck("disks", verdict, told, advice))
     return found
 
@@ -353,9 +359,7 @@ def _lag(nodes: Sequence[Node]) -> list[HealthCheck]:
         told = f"{node['name']} is {entries} Raft log entries behind"
         told += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
         verdict: Verdict = "bad" if seconds > LAG_LIMIT_SECONDS else "warning"
-        advice = (
-            "It catches up automatically. If this persists, check its daemon log, disk and network."
-        )
+        advice = "The node catches up automatically. If this persists, check its daemon log, disk and network."
         found.append(HealthCheck("copies of the state", verdict, told, advice))
     return found
 
@@ -391,7 +395,7 @@ def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     jobs = cluster.get("troubled_jobs") or ()
     if not jobs:
         return
-    told = "no successful run since the last problem: " + named(
+    told = "jobs that have not succeeded since their last problem: " + named(
         [f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs]
     )
     yield HealthCheck("jobs", "warning", told, f"croncord job why {jobs[0]['job']}")

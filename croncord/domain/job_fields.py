@@ -121,7 +121,7 @@ FIELDS: Final = (
     ),
     JobField(
         "after_mode", "Wait for", "--after-mode", "",
-        "any: run after each upstream job; all: run once, after all upstream jobs",
+        "'any' runs the job after each upstream job; 'all' runs it once, after all upstream jobs",
         "when", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
         (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
     ),
@@ -132,7 +132,7 @@ FIELDS: Final = (
         "disk:3 allows three runs at once.",
     ),
     JobField(
-        "jitter_seconds", "Jitter", "--jitter", "DURATION", "delay each run by a random time up to this", "when",
+        "jitter_seconds", "Jitter", "--jitter", "DURATION", "delay each run by a random time, up to this duration", "when",
         "Delay each run by a random time, up to this duration.",
     ),
     JobField(
@@ -166,7 +166,7 @@ FIELDS: Final = (
     ),
     JobField(
         "delivery", "Safe to run twice?", "--delivery", "",
-        "whether to start a run again when its node fails", "trouble",
+        "whether to restart a run if its node fails: at_least_once restarts it, at_most_once does not", "trouble",
         "If a node fails during a run, “at least once” starts the run again, so the script may run twice.",
         (("at_most_once", "No: at most once"), ("at_least_once", "Yes: at least once")),
     ),
@@ -178,13 +178,13 @@ FIELDS: Final = (
     ),
     JobField(
         "misfire.window_seconds", "Catch up within", "--misfire-window", "DURATION",
-        "catch up only on runs that are at most this late",
-        "trouble", "Runs that are later than this are recorded as missed and do not start.",
+        "catch up on a missed run only if it is late by no more than this duration",
+        "trouble", "A run that is late by more than this duration does not start and is recorded as missed.",
     ),
     JobField(
         "misfire.max_runs", "Catch up at most", "--misfire-max-runs", "N",
-        "with run_all, catch up only on the newest N missed runs",
-        "trouble", "Catch up only on this many of the newest missed runs. Leave empty for all.",
+        "with --misfire run_all, catch up only on the newest N missed runs",
+        "trouble", "Maximum number of missed runs to catch up on. Only the newest are run. Leave empty for no limit.",
     ),
     JobField(
         "misfire.per_minute", "Catch-up runs per minute", "--misfire-per-minute", "N",
@@ -230,7 +230,7 @@ FIELDS: Final = (
     ),
     JobField(
         "must_end_by", "Deadline (SLA)", "--must-end-by", "TIME",
-        "deadline (SLA): a time of day, or a duration after the scheduled time", "notify",
+        "deadline (SLA) for each run to finish: a time of day, or a duration after the scheduled time", "notify",
         "A time of day such as 06:30, or a duration after the scheduled time such as 2h. You get an alert "
         "when a run is likely to miss the deadline, and when it has missed it.",
     ),
@@ -249,16 +249,16 @@ FIELDS: Final = (
         "limits", "Total for all processes of a run. A run that uses more is killed. Leave empty for no limit.",
     ),
     JobField(
-        "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit; 100 is one core", "limits",
-        "100 is one core. Requires nodes that can use cgroups. Leave empty for no limit.",
+        "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core", "limits",
+        "100 percent is one CPU core. Requires nodes that can use cgroups. Leave empty for no limit.",
     ),
     JobField(
         "limits.processes", "Process limit", "--processes", "N", "at most N processes and threads per run", "limits",
-        "Counts processes and threads. A run that starts more is killed. Leave empty for no limit.",
+        "Maximum number of processes and threads per run. A run that exceeds the limit is killed. Leave empty for no limit.",
     ),
     JobField(
         "limits.open_files", "Open files limit", "--open-files", "N", "at most N open files per process", "limits",
-        "Per process. Leave empty to use the node's limit.",
+        "Maximum number of open files per process. Leave empty to use the node's limit.",
     ),
     JobField(
         "limits.log_bytes", "Log size limit, bytes", "--log-bytes", "N", "store at most N bytes of logs per run", "limits",
@@ -275,8 +275,8 @@ FIELDS: Final = (
     ),
     JobField("umask", "Umask", "--umask", "MASK", "three octal digits; default 022", "limits", "Three octal digits."),
     JobField(
-        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; below 0 the node must run as root", "limits",
-        "From -20 to 19; a higher value means a lower CPU priority. Below 0, the node must run as root.",
+        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root", "limits",
+        "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a node that runs as root.",
     ),
     JobField(
         "ionice", "I/O priority", "--ionice", "CLASS",
@@ -294,18 +294,18 @@ FIELDS: Final = (
     JobField(
         "retention.failures", "Failed runs to keep", "--keep-failures", "N",
         "retention: also keep the newest N failed runs",
-        "limits", "This many of the newest failed runs are kept in addition to the number above. Default: 100.",
+        "limits", "Number of recent failed runs to keep in addition to “Runs to keep”. Default: 100.",
     ),
     JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days", "limits"),
     JobField(
         "retention.bytes", "Logs to keep, bytes", "--keep-bytes", "N",
         "retention: delete the oldest runs when the job's logs exceed N bytes",
-        "limits", "Total for all runs of this job. Beyond it, the oldest runs are deleted.",
+        "limits", "Maximum total size of the logs of all runs of this job. If the logs exceed it, the oldest runs are deleted.",
     ),
     JobField("environment", "Variables", "--env", "KEY=VALUE", "environment variable for the script; repeatable"),
     JobField(
         "parameters", "Parameters", "--parameter", "NAME[:KIND|:A|B|C][=DEFAULT]",
-        "parameter that a user sets when starting a run, required unless it has a default; repeatable",
+        "define a parameter that users set when they start a run; a parameter without a default is required; repeatable",
     ),
     JobField("secrets", "Secrets", "--secret", "NAME", "secret to pass as an environment variable; repeatable"),
     JobField(

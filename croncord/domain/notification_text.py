@@ -145,7 +145,7 @@ def _ending(notice: Notice) -> str:
     if notice.signal is not None:
         return f" (signal {notice.signal})"
     if notice.exit_code:
-        return f" (exit status {notice.exit_code})"
+        return f" (exit code {notice.exit_code})"
     return _because(notice)
 
 

@@ -88,7 +88,9 @@ def _number(text: str) -> str:
     """Return a number with a point, where many people write a comma."""
     if _THOUSANDS.fullmatch(text):
         whole, point = text.replace(",", ""), text.replace(",", ".")
-        raise ValueError(f"{text!r} could be {whole} or {point}; write it in one of these forms")
+        raise ValueError(
+            f"{text!r} could be {whole} or {point}; write the number that you mean without a comma"
+        )
     value = _WITH_COMMA.sub(r"\1.\2", text) if _WITH_COMMA.fullmatch(text) else text
     if not _NUMBER.fullmatch(value):
         raise ValueError(f"{text[:64]!r} is not a number such as 12 or 0.5")
@@ -158,16 +160,18 @@ def _own_errors(
 ) -> Iterator[FieldError]:
     kind = parameter.kind
     if kind == "choice" and not parameter.choices:
-        yield FieldError(f"{field}.choices", "are required for a parameter of kind choice")
+        yield FieldError(f"{field}.choices", "are required for a `choice` parameter")
     elif kind != "choice" and parameter.choices:
-        yield FieldError(f"{field}.choices", f"apply only to the kind choice, not to {kind}")
+        yield FieldError(
+            f"{field}.choices", f"apply only to `choice` parameters, not to `{kind}` parameters"
+        )
     elif kind == "secret" and parameter.default:
         message = "would be readable by anyone who can see the job; list a stored secret in `secrets` instead"
         yield FieldError(f"{field}.default", message)
     elif kind == "file" and parameter.default:
         yield FieldError(
             f"{field}.default",
-            "is not allowed for the kind file: the file is uploaded with each run",
+            "is not allowed for a `file` parameter: the file is uploaded with each run",
         )
     elif parameter.default:
         try:
@@ -176,7 +180,8 @@ def _own_errors(
             yield FieldError(f"{field}.default", str(error))
     if parameter.pattern and kind not in {"text", "secret"}:
         yield FieldError(
-            f"{field}.pattern", f"applies only to the kinds text and secret, not to {kind}"
+            f"{field}.pattern",
+            f"applies only to `text` and `secret` parameters, not to `{kind}` parameters",
         )
     elif parameter.pattern and (wrong := check_pattern(parameter.pattern)):
         yield FieldError(f"{field}.pattern", wrong)

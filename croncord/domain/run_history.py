@@ -158,7 +158,7 @@ def _standing(run: Run, spec: JobSpec | None) -> Iterator[Step]:
             rule=f"target.strategy {spec.target.strategy}" if spec else "target",
         )
     if run.claimed_at is not None:
-        text = f"{run.node} accepted the run, and the cluster committed that."
+        text = f"{run.node} accepted the run, and the cluster recorded the acceptance."
         yield Step(at=run.claimed_at, text=text, node=run.node)
     if run.started_at is not None:
         where = run.node or "a host outside the cluster"
@@ -215,7 +215,7 @@ def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
     if signal is not None and state is RunState.FAILED:
         return f"was terminated by signal {signal}"
     if state is RunState.FAILED and exit_code is not None:
-        return f"failed with exit status {exit_code}"
+        return f"failed with exit code {exit_code}"
     return _ENDINGS[state]
 
 
@@ -223,7 +223,7 @@ _ENDINGS = MappingProxyType(
     {
         RunState.PENDING: "is queued",
         RunState.RUNNING: "is running",
-        RunState.SUCCEEDED: "succeeded with exit status 0",
+        RunState.SUCCEEDED: "succeeded with exit code 0",
         RunState.FAILED: "failed",
         RunState.TIMED_OUT: "timed out",
         RunState.KILLED: "was killed",
@@ -285,12 +285,14 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.DST_REPEAT: _plain(
             "a daylight saving change repeated this time, and only the first occurrence counts"
         ),
-        Reason.QUEUE_FULL: _plain("the queue that the concurrency policy allows was full"),
+        Reason.QUEUE_FULL: _plain(
+            "the job already had as many queued runs as its concurrency policy allows"
+        ),
         Reason.LOCK_HELD: _plain("another run holds a lock that the job needs"),
         Reason.REPLACED: _plain(
             "a newer run replaced it, because the concurrency policy is replace"
         ),
-        Reason.LATE: lambda spec: f"the scheduler got to it too late; {_misfire(spec)}",
+        Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
         Reason.NO_QUORUM: lambda spec: (
             f"the cluster had no quorum at the scheduled time; {_misfire(spec)}"
         ),

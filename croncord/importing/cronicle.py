@@ -129,8 +129,8 @@ def _switch_off(event: Record, export: Export, found: Found) -> None:
             fields.pop(name, None)
     if not {"categories", "plugins"} <= export.lists.keys():
         found.remarks.append(
-            "this file does not show whether the event's category or plugin is disabled, or its user, "
-            "working directory and variables; use the output of `control.sh export` to import them"
+            "this file lacks the event's user, working directory and variables, and does not show whether "
+            "its category or plugin is disabled; use the output of `control.sh export` to import these settings"
         )
 
 
@@ -184,7 +184,7 @@ def _weeks(days: frozenset[int], weekdays: frozenset[int]) -> str:
     if len(days) != sum(min(7, 38 - 7 * n) for n in weeks):
         raise Refused(
             "the event requires both the day of the month and the weekday to match, which a cron "
-            "expression cannot express; use the schedule for one and a calendar for the other"
+            "expression cannot express; put one condition in the schedule and the other in a calendar"
         )
     return ",".join(f"{weekday}#{week}" for week in weeks for weekday in sorted(weekdays))
 
@@ -258,7 +258,9 @@ def _take_target(event: Record, fields: dict[str, Any], found: Found, export: Ex
         algo = str(event.get("algo") or "random")
         target["strategy"] = _STRATEGIES.get(algo, "least_loaded")
         if algo not in _STRATEGIES:
-            found.remarks.append(f"the algorithm {algo} becomes least_loaded")
+            found.remarks.append(
+                f"the server selection algorithm {algo} is imported as the strategy least_loaded"
+            )
     fields["target"] = target
 
 

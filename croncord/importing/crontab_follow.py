@@ -108,7 +108,7 @@ def _stale(job: Known, crontab: Crontab, lines: Collection[ImportedLine]) -> Sta
     ]
     doubt = ""
     if not job.remembers:
-        doubt = "this crontab has no line for the job; delete the job unless it came from another host's crontab"
+        doubt = "this crontab has no line for the job; delete the job unless it was imported from another host's crontab"
     elif crontab.place == UNNAMED:
         doubt = (
             "this crontab has no line for the job, but the crontab's owner is unknown (use --user)"

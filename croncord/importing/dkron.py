@@ -278,7 +278,7 @@ def _take_target(job: Record, fields: dict[str, Any], found: Found) -> None:
             labels[str(tag)] = value
     if counts and min(counts) != 1:
         raise Refused(
-            f"the job runs on {min(counts)} of the matching nodes, but CronCord supports only one node or all"
+            f"Dkron runs the job on {min(counts)} of the matching nodes, but CronCord can run a job only on one node or on all matching nodes"
         )
     target: dict[str, Any] = {"labels": labels} if labels else {}
     target["every_node"] = not counts
@@ -286,7 +286,7 @@ def _take_target(job: Record, fields: dict[str, Any], found: Found) -> None:
     if labels:
         wanted = " ".join(f"--label {tag}={value}" for tag, value in labels.items())
         found.remarks.append(
-            f"the job runs only on nodes with matching labels; start them with: serve {wanted}"
+            f"the job runs only on nodes with matching labels; start those nodes with: serve {wanted}"
         )
     if "server" in tags:
         found.remarks.append("the server tag is ignored: CronCord treats every node as a server")

@@ -75,7 +75,7 @@ def read_schedule(text: str, timezone: str) -> Kept:
             raise Refused(
                 f"@every {rest}: the interval must be a whole number of seconds, at least 1"
             )
-        remark = "@every counts from the import, not from the start of the old scheduler"
+        remark = "the @every interval counts from the time of the import, not from the time when Dkron started"
         return Kept(f"@every {int(seconds)}s", timezone, None, remark)
     if word in ("@at", "@after"):
         return _once(word, rest, timezone)

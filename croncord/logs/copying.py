@@ -197,7 +197,7 @@ class Copying:
             await self._local.reopen(self.key)  # more of it was agreed since it was sealed here
         else:
             _log.warning(
-                "this node's copy of the log of run %s differs from the committed one; copying it again",
+                "this node's copy of the log of run %s differs from the cluster's version; copying it again",
                 self.key.run_id,
             )
             await self._local.delete([self.key])

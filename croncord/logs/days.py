@@ -133,7 +133,7 @@ class Days:
                 self._set_aside(name, cause)
 
     def _set_aside(self, name: str, cause: str) -> None:
-        _log.error("moving aside the run logs of day %s: %s", name, cause)
+        _log.error("the run logs of day %s are unusable and are being moved aside: %s", name, cause)
         self._remove(name, name_aside(self._root / name))
         self.on_loss()
 

@@ -44,8 +44,8 @@ class LogHealth:
                 "logs",
                 "bad" if is_recent else "warning",
                 f"logs of {_runs(self._lost_at)} are missing: no reachable node has a complete copy",
-                "Start any node that is down. To list the affected runs, search the daemon log of the node that "
-                "reports this: journalctl -u croncord --grep 'is missing'",
+                "Start any node that is down. To list the affected runs, search the daemon log on the node that "
+                "reports this problem: journalctl -u croncord --grep 'is missing'",
             )
         if damaged := [key for key in self._local.damaged if key not in self._lost_at]:
             yield HealthCheck(

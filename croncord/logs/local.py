@@ -226,7 +226,7 @@ class LocalLogs(HeldLogs):
             return self._append_to_sealed(key, source, data)
         shortage = self._shortage()
         if shortage and not may_drop:
-            hint = "Free up space on this disk, or raise --output-bytes."
+            hint = "Free up disk space, or raise the log storage limit (--output-bytes)."
             raise self.failure or StoreError(
                 f"no space for copies of run logs: {shortage}", hint=hint
             )
@@ -242,7 +242,7 @@ class LocalLogs(HeldLogs):
         if shortage and not self._told_shortage:
             _log.error("dropping run logs: %s", shortage)
         elif self._told_shortage and not shortage:
-            _log.warning("storing run logs again")
+            _log.warning("this node has resumed storing run logs")
         self._told_shortage = shortage
         return shortage
 

@@ -261,5 +261,5 @@ def _weightier(failure: CronCordError, error: CronCordError) -> CronCordError:
 
 def _gap(start: int, end: int | None) -> LogChunk:
     size = "the rest" if end is None else f"about {end - start} bytes"
-    said = f"[{size} of the log cannot be read: every copy is corrupted at this position]\n"
+    said = f"[{size} of the log cannot be read: this part is corrupted on every node that has a copy]\n"
     return LogChunk("system", said.encode(), start, end or start, 0)

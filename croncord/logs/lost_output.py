@@ -100,7 +100,7 @@ class OutputCloser:
         if not info.complete:
             info = msgspec.structs.replace(info, recovered="quorum" if is_quorum else "partial")
         _log.info(
-            "closed the log of run %s, attempt %d, at %d bytes: %d of %d nodes with a copy responded",
+            "closed the log of lost run %s (attempt %d, %d bytes); %d of the %d nodes that store a copy responded",
             key.run_id,
             key.attempt,
             info.bytes,
@@ -121,7 +121,10 @@ class OutputCloser:
             return None  # its writer is back and goes on writing: its own result will tell
         except (CronCordError, NotFound) as error:
             _log.debug(
-                "could not block writes on %s to the log of run %s: %s", name, key.run_id, error
+                "could not make node %s stop accepting writes to the log of run %s: %s",
+                name,
+                key.run_id,
+                error,
             )
             return None
 

@@ -45,7 +45,7 @@ def recover(disk: Disk) -> None:
         cut, _ = cut_blocks(chunks, starts[raw_key], everything=True)
         blocks += [(raw_key, block) for block in cut]
     if rows:
-        _log.info("recovered the last bytes of %d run logs", len(tails))
+        _log.info("recovered the most recent data of %d run logs from the log journal", len(tails))
     following = disk.next_sequence()
     disk.write(Batch(sequence=following, oldest_needed=following, blocks=blocks))
 

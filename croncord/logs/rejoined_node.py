@@ -58,7 +58,9 @@ class Returning:
                 await self.settle()
             except CronCordError as error:
                 # What is not settled now is by the next round.
-                _log.info("could not reconcile this node's logs of lost runs yet: %s", error)
+                _log.info(
+                    "could not yet sync this node's logs of lost runs with the cluster: %s", error
+                )
 
     async def settle(self) -> None:
         """Propose what only this node has, and take what it lacks. Raises CronCordError."""
@@ -94,7 +96,7 @@ class Returning:
 
     async def _propose(self, key: LogKey, agreed: LogInfo, own: LogInfo) -> None:
         _log.info(
-            "this node has %d more bytes of logs for run %s than were committed; offering them to the cluster",
+            "this node has %d bytes of logs for run %s that the cluster lacks; offering them to the cluster",
             own.bytes - agreed.bytes,
             key.run_id,
         )

@@ -253,7 +253,9 @@ class Retention:
             used -= sizes[day]
             budget.look_again()
             _log.warning(
-                "not enough space to retain day %s: deleted %d run logs from this node", day, count
+                "not enough disk space to keep the logs of day %s: deleted %d run logs from this node",
+                day,
+                count,
             )
 
 

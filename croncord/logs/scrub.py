@@ -80,7 +80,7 @@ class Scrub:
         disk = self._local.disk
         generation = await self._local.in_thread(partial(disk.days.generation, day))
         if generation is not None and await _read_through("structure", disk.root / day) is None:
-            cause = "the integrity check cannot read them"
+            cause = "the integrity check cannot read these logs"
             await self._local.in_thread(partial(disk.days.set_aside, day, generation, cause))
 
     async def _days(self) -> list[str]:

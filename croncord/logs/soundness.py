@@ -68,10 +68,15 @@ def shows_damage(path: Path, status: int, stdout: str, stderr: str) -> bool:
     """
     verdict = stdout.splitlines()[-1:]
     if verdict == [DAMAGED] or status in _CRASHES:
-        _log.error("%s is corrupted (exit status %d): %s", path, status, stderr[-500:])
+        _log.error(
+            "%s is corrupted (the integrity check exited with code %d): %s",
+            path,
+            status,
+            stderr[-500:],
+        )
         return True
     if verdict != [SOUND]:
         _log.warning(
-            "could not check the integrity of %s (exit status %d): %s", path, status, stderr[-500:]
+            "could not check the integrity of %s (exit code %d): %s", path, status, stderr[-500:]
         )
     return False

@@ -271,7 +271,7 @@ class Agent:
             await self._replica.propose(command)
         except CronCordError as error:
             log.warning(
-                "could not report to the cluster that runs marked as lost are still running: %s",
+                "some runs that were marked as lost are still running, but this node could not notify the cluster: %s",
                 error,
             )
             await self._clock.sleep(_RETRY_SECONDS)
@@ -344,7 +344,7 @@ class Agent:
             await self._note_claims(keys)
             await self._replica.propose(command)
         except CronCordError as error:
-            log.warning("could not claim %d runs: %s", len(keys), error)
+            log.warning("could not accept %d runs assigned to this node: %s", len(keys), error)
             await self._clock.sleep(_RETRY_SECONDS)
         else:
             refused = set(keys) - self._mine().keys()
@@ -390,7 +390,7 @@ class Agent:
         if note is Note.UNKNOWN:
             return self._lost(
                 key,
-                "the host rebooted or the node lost its record of started runs; the script may have run",
+                "cannot determine whether the script ran: the host rebooted or the node lost its record of started runs",
             )
         return await self._starter.start(key) or await self._follow(key)
 
@@ -453,7 +453,9 @@ class Agent:
             try:
                 await self._replica.propose(command)
             except CronCordError as error:
-                log.warning("could not report yet that run %s was killed: %s", key.run_id, error)
+                log.warning(
+                    "run %s was killed; cannot notify the cluster yet: %s", key.run_id, error
+                )
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 return
@@ -468,7 +470,7 @@ class Agent:
         except (
             Conflict
         ) as error:  # only after `_run_attempt` gave up on it: the next start adopts it
-            log.warning("cannot clean up runs whose results were reported: %s", error.message)
+            log.warning("cannot clean up the directories of finished runs: %s", error.message)
         await self._journal.forget(keys)
         self._news.set()
 

@@ -118,8 +118,8 @@ class Capture:
         if not self._tail_bytes:
             return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
         return (
-            f"log limit reached: the first {self._head_bytes} bytes are stored, and the last {self._tail_bytes} "
-            "bytes will appear here when the run finishes; until then, only samples are shown"
+            f"log limit reached: the first {self._head_bytes} bytes are stored. The last {self._tail_bytes} "
+            "bytes will appear here when the run finishes. Until then, only samples of the log are shown"
         )
 
     def _tail_frames(self) -> Iterator[bytes]:

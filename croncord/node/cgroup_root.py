@@ -188,8 +188,8 @@ def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
             _enable(controller, home)
         except OSError:  # then this one is not bounded by the kernel, and the sentence says so
             lacking = (
-                f"the daemon runs directly in the cgroup {base}; set DelegateSubgroup={SUBGROUP} in its systemd unit "
-                "(requires systemd 254 or later)"
+                f"the daemon runs directly in the cgroup {base}, not in a subgroup; set DelegateSubgroup={SUBGROUP} in "
+                "the daemon's systemd unit (requires systemd 254 or later)"
             )
             continue
         enabled.append(controller)

@@ -47,9 +47,7 @@ class DiskCheck:
             told = f"cannot write the {' and the '.join(refusals)} to disk"
             yield HealthCheck("disks", "bad", told, next(iter(refusals.values())))
         elif shortage := self._no_room():
-            advice = (
-                "Raise --output-bytes on that node, free up disk space, or reduce log retention."
-            )
+            advice = "Raise the node's log storage limit (--output-bytes), free up disk space, or reduce log retention."
             yield HealthCheck("disks", "warning", f"run logs are being dropped: {shortage}", advice)
         if not status.rolled_back:
             return
@@ -57,13 +55,13 @@ class DiskCheck:
         if not status.is_settled or self._filled_at is None:
             self._filled_at = now
         if now - self._filled_at <= TOLD_SECONDS:
-            told = "its data was rolled back, for example by restoring a VM snapshot; "
+            told = "the node's data was rolled back, for example by restoring a VM snapshot; "
             if not status.is_settled:
                 told += "the node is resyncing from the cluster and does not vote until it has caught up"
             else:
                 told += "the node has resynced from the cluster"
             advice = (
-                "No committed data was lost. To restore a node, start it with an empty data directory instead of a "
-                "snapshot."
+                "No committed data was lost. Next time, start the node with an empty data directory instead of "
+                "restoring a snapshot."
             )
             yield HealthCheck("disks", "warning", told, advice)

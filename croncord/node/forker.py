@@ -189,7 +189,9 @@ class Forker:
             self.has_given_up = True
             for wish in self._unanswered():
                 wish.ready.set_exception(Declined(_KEEPS_DYING))
-            log.warning("%s keeps crashing; using the Python shim for all runs", self._command[0])
+            log.warning(
+                "%s keeps crashing; using the Python shim to supervise all runs", self._command[0]
+            )
             return
         log.warning("the process that starts scripts exited; restarting it")
         if self._deaths >= _TRIES:

@@ -29,10 +29,11 @@ class Freezer:
         """Have this process stopped half a second from now. Raises Conflict while one is under way."""
         if self._under_way is not None and not self._under_way.done():
             raise Conflict(
-                "a drill is already freezing this node", hint="Wait until the drill has finished."
+                "a failover drill is already freezing this node",
+                hint="Wait until the drill has finished.",
             )
         _log.warning(
-            "freezing this node for a drill: %d s, requested by %s",
+            "freezing this node for %d s in a failover drill requested by %s",
             order.seconds,
             order.by or "an unknown user",
         )
@@ -48,7 +49,9 @@ class Freezer:
 
     async def _watch(self, process: asyncio.subprocess.Process) -> None:
         if await process.wait() == 0:
-            _log.warning("the drill has finished; this node has resumed")
+            _log.warning("the failover drill has finished; this node has resumed")
         else:
             # The first process of a container ignores the signal; nothing was frozen then.
-            _log.warning("the drill could not freeze this node: its process did not stop")
+            _log.warning(
+                "the failover drill could not freeze this node: SIGSTOP did not suspend the daemon process"
+            )

@@ -65,14 +65,21 @@ class Launcher:
         """Start them, and log which shim is in use."""
         await self._forker.start()
         if not PROGRAM.exists():
-            log.info("using the Python shim: the compiled shim was not built for this platform")
+            log.info(
+                "using the Python shim to supervise runs: the compiled shim was not built for this platform"
+            )
             return
         try:
             await self._start_compiled()
         except (OSError, ImportError) as error:
-            log.warning("using the Python shim: the compiled shim cannot be used: %s", error)
+            log.warning(
+                "using the Python shim to supervise runs: the compiled shim cannot be used: %s",
+                error,
+            )
         else:
-            log.info("using the compiled shim, and the Python shim for jobs with secrets or limits")
+            log.info(
+                "using the compiled shim to supervise runs; jobs with secrets or limits use the Python shim"
+            )
 
     async def _start_compiled(self) -> None:
         # Not that of a virtual environment, which an upgrade may remove.
@@ -88,7 +95,10 @@ class Launcher:
         """Log each reason once: most of them hold for every run on this machine."""
         if reason not in self._logged:
             self._logged.add(reason)
-            log.warning("using the Python shim for runs where the compiled shim fails: %s", reason)
+            log.warning(
+                "the compiled shim (run supervisor) failed, so the affected runs use the Python shim: %s",
+                reason,
+            )
 
     def ask(self, directory: str, cgroup: str = "") -> Answer:
         """Ask for a shim of Python, from the thread that wrote its directory."""
@@ -177,7 +187,7 @@ def _check_programs(python: str) -> None:
     """Raise OSError unless the compiled shim runs here, and can become that Python."""
     status = subprocess.run([PROGRAM], check=False).returncode  # noqa: S603
     if status != _USAGE_STATUS:
-        raise OSError(f"{PROGRAM} exited with status {status}")
+        raise OSError(f"{PROGRAM} exited with code {status}")
     if not os.access(python, os.X_OK):
         raise OSError(f"{python} cannot be executed")
 

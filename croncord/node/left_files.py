@@ -57,7 +57,7 @@ async def keep_files(
         if packed is None:
             meta = rundir.read_json(str(directory), rundir.META) or {}
             if meta.get("boot") != boot_id():  # files that were written last may be cut short
-                raise StoreError("the host rebooted before they were stored")
+                raise StoreError("the host rebooted before the artifacts were stored")
             packed = await asyncio.to_thread(_pack, directory, order)
         if not packed["count"] and not packed["left_out"]:
             return NO_FILES, ""

@@ -32,7 +32,11 @@ def restore_open_files(pid: int) -> None:
     try:
         resource.prlimit(pid, resource.RLIMIT_NOFILE, _OPEN_FILES)
     except (OSError, ValueError) as error:
-        log.warning("scripts inherit the node's limit of %d open files: %s", limits[0], error)
+        log.warning(
+            "cannot lower the open file limit for scripts, so they inherit the daemon's limit of %d: %s",
+            limits[0],
+            error,
+        )
 
 
 class OwnProcess:

@@ -93,7 +93,7 @@ def redirect_descriptors() -> None:
 def _new_shim(*, is_inside: bool) -> "Shim":
     order = rundir.read_json(".", rundir.ORDER)
     if order is None:
-        raise FileNotFoundError(0, "the launch spec is missing or corrupted")
+        raise FileNotFoundError(0, "the file with the run's settings is missing or corrupted")
     return Shim(order, open_files(), is_inside=is_inside)
 
 

@@ -175,7 +175,9 @@ class Starter:
         if job is None:
             raise _NotStarted("the job definition no longer exists")
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
-            detail = "the node claimed the run but did not start it before its start window closed"
+            detail = (
+                "the node accepted the run but did not start it by the latest allowed start time"
+            )
             return self._ended(key, RunState.LOST, Reason.NODE_RESTARTED, detail)
         before = (self._row(run_id) for run_id in run.joined or (run.upstream,) if run_id)
         upstream = [each for each in before if each is not None]

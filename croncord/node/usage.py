@@ -139,9 +139,7 @@ class Gauge:
         used = proportional_bytes(os.getpid())
         if used <= self._memory_bytes:
             return ""
-        self.detail = (
-            f"the script used {used} bytes of memory, more than its limit of {self._memory_bytes}"
-        )
+        self.detail = f"the script used {used} bytes of memory, more than its limit of {self._memory_bytes} bytes"
         return "limit_memory"
 
 

@@ -102,7 +102,7 @@ def _can_count_threads() -> bool:
     try:
         _threads()
     except (OSError, ValueError) as error:  # a sandbox that hides or empties these files
-        log.warning("cannot monitor the number of free process slots on this node: %s", error)
+        log.warning("cannot monitor how many more processes this node can start: %s", error)
         return False
     return True
 

@@ -59,7 +59,7 @@ async def run_command(
         tail = said.read(_READ_BYTES)
     if status != 0:
         words = " ".join(tail.decode(errors="replace").split())[-_SHOWN_CHARACTERS:]
-        how = f"exit status {status}" if status > 0 else f"signal {-status}"
+        how = f"exit code {status}" if status > 0 else f"signal {-status}"
         raise DeliveryError(f"{name}: {how}" + (f": {words}" if words else ""), reached=True)
 
 

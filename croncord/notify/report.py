@@ -90,7 +90,7 @@ def words(week: Week, before: Week, until: datetime) -> str:
 def _failures(week: Week) -> Iterator[str]:
     for name, tally in sorted(week.items(), key=lambda item: (-item[1].failed, item[0])):
         if (last := tally.last_failure) is not None:
-            how = f"exit status {last.exit_code}" if last.exit_code else str(last.state)
+            how = f"exit code {last.exit_code}" if last.exit_code else str(last.state)
             at = _time(last.nominal_time)
             yield f"{name}: {tally.failed} of {_count(tally.runs, 'run')}, last {at} ({how})"
 

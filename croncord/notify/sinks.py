@@ -60,7 +60,7 @@ class Senders:
             case "command":
                 body = _payload(state, delivery)
                 await run_command(self._commands, channel.command, body, node=self._node)
-                return Receipt("exit status 0")
+                return Receipt("exit code 0")
             case "email":
                 return await self._mail(state, channel, delivery)
         secret = json.loads(self._open(f"{CHANNEL_SEAL}{channel.name}", channel.sealed))
@@ -108,7 +108,7 @@ class Senders:
         try:
             return self._vault.open(name, sealed)
         except StoreError:
-            message = "the channel's URL cannot be decrypted because the cluster secret changed; set the channel again"
+            message = "the channel's URL cannot be decrypted because the cluster secret changed; save the channel again with its URL"
             raise DeliveryError(message, reached=False) from None
 
 

@@ -45,6 +45,6 @@ async def all_groups(graph: str, access_token: str) -> list[str]:
         )
     except ProviderFailed as error:
         raise ProviderFailed(
-            f"{why}, and looking them up failed: {error.message}", hint=_HINT
+            f"{why}, and looking up your groups failed: {error.message}", hint=_HINT
         ) from None
     return answer.read(_Memberships).value

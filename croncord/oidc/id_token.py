@@ -29,9 +29,13 @@ def read_id_token(
     # Who else may read the token could have had it made: then it must say that it was for us.
     others = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
     if claims.get("azp", None if others else client_id) != client_id:
-        raise _untrusted("it was issued to another client (azp)")
+        raise _untrusted(
+            "the token was issued to another application: its authorized party (azp) is not CronCord's client ID"
+        )
     if not hmac.compare_digest(str(claims["nonce"]).encode(errors="replace"), nonce.encode()):
-        raise _untrusted("it belongs to a different sign-in attempt (nonce)")
+        raise _untrusted(
+            "the token belongs to a different sign-in attempt: its nonce does not match"
+        )
     return claims
 
 
@@ -72,13 +76,14 @@ def _key(header: Key, keys: Iterable[Key]) -> Any:
         found = [key for key in found if key.get("kid") == header["kid"]]
     if len(found) != 1:
         raise jwt.InvalidKeyError(
-            "it is signed with a key that the identity provider does not publish"
+            "the token is signed with a key that the identity provider does not publish"
         )
     return jwt.PyJWK(found[0], algorithm=algorithm).key
 
 
 def _untrusted(
     why: str,
-    hint: str = "Try again. If the error persists, check the identity provider's settings and the clocks on both sides.",
+    hint: str = "Try again. If the error persists, check the identity provider's settings, and check that its "
+    "clock and this node's clock are correct.",
 ) -> Unauthenticated:
     return Unauthenticated(f"the token from the identity provider is invalid: {why}", hint=hint)

@@ -126,7 +126,7 @@ class Applier:
         if kept is None:
             future.set_exception(
                 OutcomeUnknown(
-                    "The change was applied, but so long ago that its result is no longer stored",
+                    "The change was already applied, but its result has expired and cannot be returned",
                     hint="Check the current state before you retry with a different idempotency key.",
                 )
             )
@@ -182,8 +182,8 @@ class Applier:
             raise Unappliable(
                 f"This node's replicated state differs from the leader's at Raft entry {index}",
                 hint="This is a bug in CronCord or a memory fault. Move this node's data directory away, keep it "
-                "for a bug report, and start the node again to copy the leader's state. If all followers have "
-                "stopped, the leader's state is the incorrect one.",
+                "for a bug report, and start the node again to copy the leader's state. If every follower has "
+                "stopped with this error, it is the leader's state that is wrong.",
             )
 
     async def reach(self, index: int) -> None:

@@ -152,7 +152,7 @@ class JoinCall:
             return _decode_answer(whole)
         except (msgspec.MsgspecError, ValueError, InvalidTag, Malformed):
             raise Unauthenticated(
-                "cannot verify that the join response came from a node that knows the token",
+                "cannot verify the response to the join request: the sender did not prove that it knows the join token",
                 hint="Check the URL passed to --join.",
             ) from None
 

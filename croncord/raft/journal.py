@@ -59,8 +59,9 @@ _record_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[list[Any]]])
 """A record of the tail: term, vote and commit as in LMDB, and writes."""
 
 _RECOVERY = (
-    "Only this node is affected. Stop it, move the directory away and start it again. It rejoins as a new node and "
-    "copies all data from the other nodes. If it is the only node, restore the directory from a backup."
+    "Only this node is affected. If the cluster has other nodes, stop this node, move its raft directory away and "
+    "start the node again. It rejoins as a new node and copies all data from the other nodes. In a single-node "
+    "cluster, restore the directory from a backup."
 )
 
 
@@ -279,7 +280,7 @@ class LmdbJournal(EntryLog):
         except OSError as error:
             # What a failed flush has left in the file is not known: its records are made void.
             _log.warning(
-                "cannot append to the Raft journal's tail file, writing to its database instead: %s",
+                "cannot append to the Raft journal's tail file; writing to the journal's main database instead: %s",
                 error,
             )
             fits = False

@@ -86,7 +86,7 @@ def _journal(data_dir: Path) -> Iterator[LmdbJournal]:
 def _check_voter(name: str, voters: Mapping[str, str]) -> None:
     if name not in voters:
         raise ConfigError(
-            f"{name} is not a voter of the cluster stored in this data directory",
+            f"according to this data directory, {name} is not a voter (voting node) of the cluster",
             hint=f"The voters are {', '.join(sorted(voters)) or 'unknown'}. Choose the voter with the longest Raft "
             "journal.",
         )

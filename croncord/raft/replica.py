@@ -89,8 +89,8 @@ class RaftReplica:
     ) -> None:
         if not members:
             raise ConfigError(
-                "A Raft node needs at least one member to create or join a cluster",
-                hint="List every initial member with its address, or one node to join.",
+                "Cannot create or join a cluster: the list of Raft members is empty",
+                hint="To create a cluster, list every initial member with its address. To join one, list one of its nodes.",
             )
         exposed = [a for a in (listen, *members.values()) if not is_loopback(a)]
         if secret is None and exposed:

@@ -180,9 +180,9 @@ def _explained(path: Path) -> Iterator[None]:
     except (ValueError, struct.error, zlib.error) as error:
         raise StoreError(
             f"The Raft snapshot {path} is corrupted: {error}",
-            hint="Only this node is affected. Stop it, move its raft directory away and start it again. It rejoins "
-            "as a new node and copies all data from the other nodes. If it is the only node, restore the "
-            "directory from a backup.",
+            hint="Only this node is affected. If the cluster has other nodes, stop this node, move its raft directory "
+            "away and start the node again. It rejoins as a new node and copies all data from the other nodes. "
+            "In a single-node cluster, restore the directory from a backup.",
         ) from error
 
 

@@ -121,7 +121,9 @@ def _column(field: Field, column: str, hash_key: str) -> str:
         raise _wrong(field, "W (nearest weekday) cannot be part of a list")
     marked = ["#" in i or "l" in i for i in items]
     if field is WEEKDAY and any(marked) and not all(marked):
-        raise _wrong(field, "plain weekdays and those with # or L cannot share one list")
+        raise _wrong(
+            field, "a list cannot mix plain weekdays, such as MON, with weekdays that use # or L"
+        )
     return ",".join(items)
 
 

@@ -12,10 +12,10 @@ from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, 
 
 _RAPID_SECONDS = 10
 _EACH_IS_KEPT = "each run is recorded and its logs are stored"
-_SPREAD = "H is a fixed number that differs per job, so other jobs with this schedule run at different times."
+_SPREAD = "H stands for a fixed number that is different for each job, so other jobs with this schedule run at different times."
 _APPROXIMATE = (
-    "H is a number chosen when the job is created, so the job's actual times will differ from "
-    "these. It will run just as often."
+    "H is a number chosen when the job is created, so the job's actual run times will differ from "
+    "this preview. The job will run just as often."
 )
 _STARTS_AGAIN = MappingProxyType(
     {
@@ -87,9 +87,9 @@ def _day_notes(rule: DayRule, columns: dict[Field, str]) -> Iterator[str]:
         yield "Runs only on 29 February, that is in leap years."
     elif short:
         nth = f"{shortest}{'st' if shortest == 31 else 'th'}"
-        yield f"Months without a {nth} are skipped; L is the last day of every month."
+        yield f"Months without a {nth} are skipped; use L to run on the last day of every month."
     elif shortest == 29 and rule.months >> 2 & 1:
-        yield "In February it runs in leap years only; L is the last day of every month."
+        yield "In February it runs in leap years only; use L to run on the last day of every month."
 
 
 def _step_notes(field: Field, column: str) -> Iterator[str]:
@@ -98,7 +98,7 @@ def _step_notes(field: Field, column: str) -> Iterator[str]:
     step = int(column[2:])
     values = range(field.low, top(field) + 1)
     if step >= len(values):
-        yield f"{column} in the {field.name} field means only {field.low}."
+        yield f"{column} in the {field.name} field matches only the value {field.low}."
     elif len(values) % step or field is DAY:
         yield (
             f"{column} in the {field.name} field gives uneven intervals: "
@@ -111,4 +111,4 @@ def _frequency_notes(table: CronTable, columns: dict[Field, str]) -> Iterator[st
     if a_minute > 60 // _RAPID_SECONDS:
         yield f"Runs {a_minute} times per minute; {_EACH_IS_KEPT}."
     if columns[MINUTE] == "*" and a_minute == 1 and not columns[HOUR].startswith("*"):
-        yield "Runs in every minute of these hours; write 0 in the minute field for once an hour."
+        yield "Runs every minute during the specified hours; to run once an hour, write 0 in the minute field."

@@ -355,7 +355,7 @@ class AccessService:
     async def _spend(self, secret: str, purpose: Purpose) -> None:
         if self.link_purpose(secret) != purpose:
             raise NotFound(
-                "this link was created for a different purpose",
+                "this is the wrong kind of link: setup links and sign-in links are not interchangeable",
                 hint="Create a new link on the node.",
             )
         await self._state_client.propose(

@@ -108,8 +108,8 @@ class Caller:
                 f"this action requires the {role} role for jobs with the tags "
                 f"{', '.join(sorted(tags)) or '(none)'}; {self.name} has that role only for the "
                 f"tags {', '.join(allowed)}",
-                hint=f"Add one of these tags to the job: {', '.join(allowed)}. Or ask an admin "
-                "for access.",
+                hint="Ask an admin for access, or add one of these tags to the job: "
+                f"{', '.join(allowed)}.",
             )
 
     def may_define(self, spec: JobSpec) -> bool:
@@ -126,9 +126,9 @@ class Caller:
             allowed = "; or ".join(grant.words() for grant in self._editing(spec))
             raise Forbidden(
                 f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
-                f"{_nodes_words(spec)}; granted access: {allowed}",
-                hint="Set `user` and `target.labels` to values that your grants allow, or ask an "
-                "admin.",
+                f"{_nodes_words(spec)}; {self.name} has only these grants: {allowed}",
+                hint="Set the job's `user` and `target.labels` to values that your grants allow, "
+                "or ask an admin for access.",
             )
 
     def _editing(self, spec: JobSpec) -> list[Grant]:

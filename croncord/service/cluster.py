@@ -292,7 +292,7 @@ class ClusterService:
         wrong = [
             FieldError(
                 f"limits.{label[:64]}",
-                "the label must be `key=value` and the limit an integer from 0 to "
+                "the label must have the form `key=value`, and the limit must be an integer from 0 to "
                 f"{LABEL_LIMIT_MAX}",
             )
             for label, limit in limits.items()
@@ -347,7 +347,7 @@ class ClusterService:
             return f"replication is {own.behind_seconds:.0f} s behind"
         if not status.is_settled:
             lost = "was rolled back" if status.rolled_back else "was empty"
-            return f"this node's data directory {lost}, so the node does not count as a voter yet"
+            return f"this node's data directory {lost}, so the node cannot vote in the cluster yet"
         if own is None or not self._state_client.state.cluster_id:
             return "this node has not finished joining the cluster"
         return ""

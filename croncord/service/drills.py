@@ -43,7 +43,8 @@ class DrillService:
             )
         if is_worker(node):
             raise Conflict(
-                f"cannot freeze {name}: it is a worker, and workers take no part in failover"
+                f"cannot freeze {name}: it is a worker node, which only runs jobs and takes no "
+                "part in failover"
             )
         if not node.up:
             raise Conflict(f"node {name} is already down")
@@ -61,7 +62,7 @@ class DrillService:
             return self._freeze
         if name != self._name and self._peers is not None:
             return partial(self._peers.freeze, http)
-        raise Unreachable(f"this node cannot freeze {name}")
+        raise Unreachable(f"this node cannot freeze {name} for a failover drill")
 
     def check_majority_without(self, name: str) -> None:
         """Raise Conflict when the voters that answer, without this one, are no majority."""

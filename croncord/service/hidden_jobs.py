@@ -113,7 +113,9 @@ def _needed(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
     """Refuse to delete or rename what others run after, naming those in reach."""
     seen = [user.name for user in after if sees(caller, user)]
     if not seen:
-        return Conflict(f"{_HIDDEN} depends on {job.name!r}", hint="Ask an admin.")
+        return Conflict(
+            f"{_HIDDEN} depends on {job.name!r}", hint="Ask an admin to remove the dependency."
+        )
     return Conflict(
         f"{join_names(seen)} {'depends' if len(seen) == 1 else 'depend'} on {job.name!r}",
         hint="Edit or delete the downstream jobs first.",

@@ -317,7 +317,7 @@ def _crontab(
     stale = compare_crontabs([crontab], lines, home, around.jobs)
     items = [_line(line) for line in lines]
     for job in stale:
-        notes = [job.doubt or "its line is no longer in the crontab"]
+        notes = [job.doubt or "the job's line is no longer in the crontab"]
         change: Literal["unchanged", "delete"] = "unchanged" if job.doubt else "delete"
         items.append(_Item("", notes=notes, change=change, version=job.version, gone=job.name))
     whose = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"

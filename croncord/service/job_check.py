@@ -239,8 +239,8 @@ def _never_in_one_flow(spec: JobSpec, state: ClusterState) -> list[str]:
     listed = ", ".join(names)
     return [
         (
-            f"This job would never start: it waits for all of {listed}, but no single workflow "
-            "contains all of those jobs."
+            f"This job would never start: it waits for all of {listed}, but those jobs never run "
+            "in the same workflow."
         )
     ]
 
@@ -259,7 +259,8 @@ def _with_all_before(state: ClusterState, name: str) -> set[str]:
 def _unseen_secrets(spec: JobSpec, state: ClusterState, caller: Caller) -> list[str]:
     found = {name: state.secrets.get(name) for name in spec.secrets}
     return [
-        f"Secret {name!r} does not exist. Create or remove the secret before you save the job."
+        f"Secret {name!r} does not exist. Before you save, create the secret or remove it from "
+        "the job."
         for name, secret in found.items()
         if secret is None or not may_use_secret(caller, secret)
     ]

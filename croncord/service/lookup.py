@@ -159,8 +159,8 @@ def require_variables(caller: Caller, job: Job, environment: Mapping[str, str]) 
     others -= {parameter.name for parameter in job.spec.parameters}
     if others and not caller.may_define(job.spec):
         raise Forbidden(
-            f"cannot set {join_names(others)}: {caller.name} can run {job.name!r} but not edit "
-            "it, and so can set only the variables that the job defines",
+            f"cannot set {join_names(others)}: {caller.name} is not allowed to edit "
+            f"{job.name!r} and can set only the variables that the job already defines",
             hint="Add the variables to the job's `environment`, with default values.",
         )
 

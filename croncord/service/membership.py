@@ -303,7 +303,7 @@ class MembershipService:
         while name in replica.status().members and not replica.status().is_expelled:
             if clock.monotonic() > give_up_at:
                 raise NotReady(
-                    f"{name} was removed but still counts as a voter",
+                    f"the removal of {name} is not complete: the node still counts as a voter",
                     hint="The removal completes as soon as a quorum of the remaining voters is "
                     "reachable.",
                 )

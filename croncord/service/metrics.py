@@ -58,7 +58,7 @@ class MetricsService:
         )
         yield gauge(
             "croncord_has_leader",
-            "1 if this node knows of a current leader",
+            "1 if this node knows which node is the current leader",
             freshness["has_leader"],
         )
         yield gauge(
@@ -102,7 +102,7 @@ class MetricsService:
         )
         yield gauge(
             "croncord_voters_spare",
-            "Number of reachable voters that can fail without loss of quorum",
+            "Number of additional voters that can fail before the cluster loses quorum",
             reached - (len(voters) // 2 + 1),
         )
 
@@ -132,7 +132,7 @@ class MetricsService:
         )
         yield gauge(
             "croncord_scheduling_lag_seconds",
-            "Seconds by which the oldest unprocessed scheduled run is overdue",
+            "Scheduling lag: seconds since the oldest run that the leader has not processed was due",
             lag,
         )
 

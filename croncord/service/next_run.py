@@ -44,7 +44,7 @@ def next_json(state: ClusterState, job: Job) -> Json:
         elif target.every_node:
             on = f"on each of {names}"
         else:
-            on = f"on one of {names} (target.strategy {target.strategy})"
+            on = f"on one of {names} (selected by the {target.strategy} strategy)"
         text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
     view: Json = write_fields(NextView(at=iso(due), placement=where, text=text))
     return view
@@ -61,7 +61,9 @@ def standing(
 ) -> list[Step]:
     """Say what keeps the job from running now, or that it runs."""
     told = (
-        [] if leader else [_plain("The cluster has no leader with quorum, so no runs can start.")]
+        []
+        if leader
+        else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
     )
     told += _rules(state, job)
     runs = sorted(open_runs, key=lambda run: run.id)

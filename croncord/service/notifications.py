@@ -333,7 +333,7 @@ def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
 
 
 def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
-    message = "must have a tag or a job name prefix, and at least one channel"
+    message = "a routing rule needs at least one channel, and a tag or a job name prefix"
     return [
         FieldError(f"routes[{number}]", message)
         for number, route in enumerate(body.routes or ())
@@ -372,7 +372,7 @@ def _smtp_errors(body: SmtpBody, old: Smtp) -> list[FieldError]:
     if body.username and body.password is None and not old.sealed:
         wrong.append(FieldError("smtp.password", "is required when a username is set"))
     elif body.username and body.password is None and body.host != old.host:
-        message = "must be entered again when the host changes"
+        message = "must be entered again when you change the SMTP host"
         wrong.append(FieldError("smtp.password", message))
     return wrong
 

@@ -32,7 +32,7 @@ def waits_for(
     Its instant, its node's claim, its turn, its locks, a node.
     """
     if leader is None:
-        return _told(run, "is waiting for the cluster to have a leader with quorum")
+        return _told(run, "is waiting because the cluster has no leader or has lost quorum")
     if run.awaits_approval:
         return _told(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.node is not None:

@@ -252,7 +252,7 @@ def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "vi
     if not grants:
         if role is None:
             message = (
-                "an empty list grants access to no jobs; omit it, or set `role` to grant a role "
+                "an empty list gives no access; omit the list, or set `role` to grant a role "
                 "for all jobs"
             )
             raise Invalid([FieldError("grants", message)])
@@ -275,7 +275,7 @@ def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) ->
     """
     for said, grant in zip(fields.get("grants") or (), grants or (), strict=True):
         if "tags" in said and not grant.tags and grant not in has:
-            message = "an empty list matches no jobs; omit it to match all jobs"
+            message = "an empty list matches no jobs; omit the list to match all jobs"
             raise Invalid([FieldError("grants.tags", message)])
 
 

@@ -56,8 +56,8 @@ class RunTally:
         )
         yield counter(
             "croncord_runs_ended_by_reason_total",
-            f"Finished runs by state, reason and trigger, {watched}; a series appears with its "
-            "first run",
+            f"Finished runs by state, reason and trigger, {watched}; a series is absent until "
+            "a run with its labels has finished",
             [
                 ({"state": state, "reason": reason, "trigger": trigger}, count)
                 for (state, reason, trigger), count in sorted(self._reasons.items())
@@ -65,7 +65,7 @@ class RunTally:
         )
         yield self._lateness.family(
             "croncord_run_start_lateness_seconds",
-            "Delay between the time a scheduled run was due and its start, recorded when the run "
+            "Start delay of scheduled runs (start time minus due time), recorded when a run "
             "finishes",
         )
         yield self._durations.family("croncord_run_duration_seconds", "Duration of finished runs")

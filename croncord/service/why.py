@@ -213,8 +213,8 @@ class _Answer:
             return "before_creation", [*told, _told(text, job.created_at)]
         if job.next_due is not None and job.next_due <= tick:
             text = (
-                "This run is due, but no leader has processed it yet. A leader processes overdue "
-                "runs first."
+                "This run is due, but no leader has processed it yet. When a leader is available, "
+                "it processes overdue runs first."
             )
             return "undecided", [*told, _told(text, tick)]
         if tick <= job.anchor:
@@ -233,7 +233,9 @@ class _Answer:
         text = f"No run is scheduled at {when(self._asked)}"
         text += f": {' and '.join(ticks)}" if ticks else ""
         return _told(
-            f"{text}. Showing the nearest time, {when(nearest_tick)}.", self._asked, "schedule"
+            f"{text}. Showing the nearest scheduled time, {when(nearest_tick)}.",
+            self._asked,
+            "schedule",
         )
 
 

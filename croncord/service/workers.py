@@ -126,7 +126,7 @@ class ConnectedWorker:
                 f"{cluster_id or '(not joined yet)'}, but {greeting.name} belongs to cluster "
                 f"{greeting.cluster_id}",
                 hint=f"To add {greeting.name} to this cluster, move its data directory away and "
-                "join it again.",
+                "join the node again.",
             )
         self._certificate_end = certificate_end
         self._desk = desk
@@ -249,7 +249,7 @@ class ConnectedWorker:
             raise Malformed(f"invalid command: {error}") from error
         if not _may_say(command, self._name):
             raise Forbidden(
-                f"worker {self._name} is not allowed to propose {type(command).__name__}"
+                f"worker {self._name} is not allowed to submit the command {type(command).__name__}"
             )
         outcome = await self._desk.replica.propose(command)
         await self._tell_news()

@@ -38,7 +38,7 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
     if old is not None and retimed and _is_behind(old, command):
         return refuse(
             "behind",
-            "the job is being scheduled right now; try again",
+            "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
             before="ticks of this moment are still being decided; try again",
         )
     job = Job(
@@ -170,7 +170,7 @@ def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
     if job.next_due is not None and job.next_due <= command.at:
         return refuse(
             "behind",
-            "the job is being scheduled right now; try again",
+            "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
             before="ticks that were due are still being decided; try again",
         )
     rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, command)

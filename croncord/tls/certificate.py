@@ -93,7 +93,7 @@ def _check_key(cert: Path, path: Path, certificate: x509.Certificate) -> None:
     if key.public_key() != certificate.public_key():
         raise ConfigError(
             f"tls_key: {path} does not match the certificate in {cert}",
-            hint="Copy both files again from the same run of `croncord cluster init-tls`.",
+            hint="Copy the key and the certificate again. Use a pair that `croncord cluster init-tls` created together.",
         )
 
 

@@ -85,8 +85,8 @@ class Directory:
         if authority.certificate.not_valid_after_utc <= self._at:
             raise ConfigError(
                 f"dir: the CA certificate {self.ca} has expired",
-                hint="Create a new CA in another --dir. To make nodes trust both CAs, put both certificates in the "
-                "--tls-ca file.",
+                hint="Create a new CA in another --dir. To make nodes trust the old and the new CA, put both CA "
+                "certificates in the --tls-ca file.",
             )
         return authority
 

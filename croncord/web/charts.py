@@ -165,7 +165,7 @@ class Quorum(NamedTuple):
         if self.voters == 1:
             return "The cluster has a single voter. If it fails, no new runs start."
         if self.spare < 0:
-            return f"A quorum needs {self.needed} voters, with only {self.answering} reachable now."
+            return f"A quorum needs {self.needed} voters. Reachable voters: {self.answering}."
         if self.spare == 0:
             return "If one more voter fails, no new runs start."
         return f"The cluster can tolerate {count(self.spare, 'voter failure')}."

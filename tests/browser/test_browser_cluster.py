@@ -95,7 +95,7 @@ async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row
             await expect(head).to_contain_text(said)
             await asyncio.to_thread(
                 wait_for,
-                lambda: "the drill has finished" in leader.log.read_text(),
+                lambda: "failover drill has finished" in leader.log.read_text(),
                 90,
                 "its return",
             )
@@ -107,4 +107,4 @@ async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row
             await expect(page.locator(".tile").nth(3)).to_contain_text(
                 "0 duplicated, 0 jobs behind schedule"
             )
-            assert "freezing this node for a drill: 10 s, requested by" in leader.log.read_text()
+            assert "for 10 s in a failover drill requested by" in leader.log.read_text()

@@ -38,7 +38,7 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
         copy.rename(restored.data_dir)
         restored.start()
 
-        told = f"{restored.name}: its data was rolled back"
+        told = f"{restored.name}: the node's data was rolled back"
         wait_for(lambda: is_told(leader, told), what="the leader to tell of it")
         fleet.wait_ready()
         wait_for(lambda: is_told(restored, told), what="the node itself to tell of it")

@@ -79,7 +79,7 @@ def everybody_is_told(fleet, sink, mail, paged):
     assert got["run"]["exit_code"] == 3
     assert got["run"]["excerpt"].strip() == "no space left"
     wait_for(lambda: mail.mails, what="the mail")
-    assert mail.mails[0][2]["Subject"] == "CronCord: breaks failed (exit status 3)"
+    assert mail.mails[0][2]["Subject"] == "CronCord: breaks failed (exit code 3)"
     wait_for(paged.exists, what="the command")
     wait_for(
         lambda: {it["state"] for it in listed(fleet["n3"], run).values()} == {"delivered"},

@@ -128,7 +128,7 @@ def test_job_of_another_user_needs_only_a_data_directory_that_it_can_enter():
     ("restrictions", "line"),
     [
         ({"hide": [PROGRAM]}, "the compiled shim cannot be used"),
-        ({"refuse": {"signalfd4": errno.EPERM}}, "using the Python shim for all runs"),
+        ({"refuse": {"signalfd4": errno.EPERM}}, "using the Python shim to supervise all runs"),
     ],
     ids=["cannot-be-executed", "keeps-dying"],
 )
@@ -144,7 +144,7 @@ def test_node_works_without_control_groups_and_a_count_of_threads(tmp_path):
     with fleet:
         assert_runs_jobs(node, compiled=PROGRAM.exists())
     assert len(lines_with(node, "runs will not use cgroups")) == 1
-    assert len(lines_with(node, "cannot monitor the number of free process slots")) == 1
+    assert len(lines_with(node, "cannot monitor how many more processes")) == 1
 
 
 REFUSES_LIMITS = """

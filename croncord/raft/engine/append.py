@@ -172,8 +172,8 @@ class Append(PySyncObjBase):
     def _contradiction(self, index: int) -> Halted:
         return Halted(
             f"The leader's Raft log conflicts with committed entry {index}",
-            hint="A disk has lost synced data. Find the node that was restored or reset, and keep the data that the "
-            "majority of nodes has.",
+            hint="A node has lost data that it had already written to disk. Find the node whose disk was restored or "
+            "reset. Keep the version of the data that the majority of nodes has.",
         )
 
     def configure(self, command: bytes, *, reverse: bool = False) -> None:

@@ -79,8 +79,8 @@ class Snapshots(Replicate, Membership):
         if log.first_index > meta.index or (mine is not None and log.commit >= meta.index):
             raise StoreError(
                 f"The Raft snapshot and journal disagree about entry {meta.index}",
-                hint="One of them was restored from a backup. Move this node's raft directory away and start the "
-                "node again. It copies all data from the other nodes.",
+                hint="The snapshot or the journal was restored from a backup. Move this node's raft directory away "
+                "and start the node again. It copies all data from the other nodes.",
             )
         # The log ends before the snapshot, or in entries that were never agreed: a crash between
         # installing it and resetting the log.

@@ -79,7 +79,7 @@ def decode(data: bytes) -> Message:
         if name in message:
             _check(message, {name: field})
     if "held" in message and not all(type(index) is int for index in message["held"].values()):
-        raise ValueError(f"invalid field held in a {kind} message")
+        raise ValueError(f"invalid field 'held' in a {kind} message")
     if message["type"] == "append_entries" and "prevLogIdx" in message:
         _check(message, _APPEND_BODY)
         if not all(

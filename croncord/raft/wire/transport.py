@@ -338,7 +338,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
     def _wrong_name(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
         """Say what is wrong with the name that the other side gave; empty if nothing is."""
         if expected is not None and name != expected:
-            return f"it is not at its address: {name} responded instead"
+            return f"it is not at the expected address: {name} responded there instead"
         if name == self._name:
             return "it has the same name as this node"
         if proved is not None and name not in proved:

@@ -130,8 +130,8 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/hold-level",
         handler=hold_level,
-        summary="Hold the cluster feature level, so that you can still downgrade nodes to the "
-        "previous release",
+        summary="Hold the cluster at its current feature level, so that you can still downgrade "
+        "nodes to the previous release",
         role="admin",
         answer=LevelView,
     ),
@@ -140,7 +140,7 @@ ENDPOINTS = (
         path=CLUSTER + "/release-level",
         handler=release_level,
         summary="Release the hold on the cluster feature level. The feature level increases once "
-        "all nodes support the next one",
+        "all nodes support the next feature level",
         role="admin",
         answer=LevelView,
     ),

@@ -53,8 +53,8 @@ ENDPOINTS = (
         path=RUN + "/continue",
         handler=go_on,
         summary="Retry a workflow from a step that did not succeed. The step runs again, "
-        "followed by its downstream steps. Input files are reused unless you upload new "
-        "ones as for `POST /api/v1/jobs/{job}/run`",
+        "followed by its downstream steps. Input files are reused. To replace them, upload "
+        "new files in the same way as with `POST /api/v1/jobs/{job}/run`",
         role="operator",
         body=ContinueBody,
         answer=RunView,

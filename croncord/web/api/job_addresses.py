@@ -213,7 +213,7 @@ ENDPOINTS = (
         path="/api/v1/started/{job_id}/{run_id}/{proof}",
         handler=look_again,
         summary="Get the status of a run that a webhook started. The webhook's response contains "
-        "this URL in `again`",
+        "the URL of this endpoint in the field `again`",
         role=None,
         query=WaitQuery,
         answer=RunOutcome,

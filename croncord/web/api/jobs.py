@@ -356,8 +356,8 @@ ENDPOINTS = (
         handler=run,
         summary="Start a manual run, now or at a later time. To upload input files, send "
         "`multipart/form-data` with one part per file parameter and the JSON body in a "
-        "part named `run.json`. Repeating an idempotency key returns the original run. "
-        "With `wait`, returns 200 if the run finishes within that many seconds, and 202 "
+        "part named `run.json`. If you reuse an idempotency key, the original run is returned. "
+        "Returns 200 if you set `wait` and the run finishes within `wait` seconds, and 202 "
         "otherwise",
         role="operator",
         query=WaitQuery,

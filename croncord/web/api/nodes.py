@@ -116,8 +116,8 @@ ENDPOINTS = (
         method="DELETE",
         path=NODE,
         handler=remove,
-        summary="Permanently remove a node from the cluster. Responds once the node no longer "
-        "counts as a voter",
+        summary="Permanently remove a node from the cluster. The response is sent once the node "
+        "no longer counts as a voter",
         query=RemoveQuery,
         role="admin",
         status=204,

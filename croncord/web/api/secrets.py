@@ -69,7 +69,8 @@ ENDPOINTS = (
         method="POST",
         path=SECRETS + ":reseal",
         handler=reseal,
-        summary="Re-encrypt all stored secrets with this node's current cluster secret",
+        summary="Re-encrypt all stored secrets after a rotation of the cluster secret. The "
+        "encryption key comes from this node's current cluster secret",
         role="admin",
         answer=ResealReport,
     ),

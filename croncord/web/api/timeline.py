@@ -41,7 +41,7 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/timeline/coming",
         handler=coming,
-        summary="List upcoming runs. Jobs that run at least hourly are grouped by interval",
+        summary="List upcoming runs. Jobs that run hourly or more often are grouped by how often they run",
         answer=Coming,
     ),
 )

@@ -82,7 +82,9 @@ class ClusterPage:
         """Keep the way back to the older release open."""
         await self._frame.services.level.hold(auth.caller(request))
         return see_other(
-            "/cluster", "Feature level held. You can still roll nodes back to the older release."
+            "/cluster",
+            "Feature level held. New features stay off, so you can still roll nodes back to the "
+            "older release.",
         )
 
     async def release_level(self, request: web.Request) -> web.Response:

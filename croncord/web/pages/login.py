@@ -149,8 +149,8 @@ class Door:
             if post.get("everywhere"):
                 raise
             note = (
-                "You are signed out in this browser. The session could not be revoked in the cluster, "
-                "so a copy of the session cookie would stay valid until it expires."
+                "You are signed out in this browser. However, the cluster could not revoke the "
+                "session. If anyone copied your session cookie, the copy works until it expires."
             )
         response = see_other("/login", note)
         auth.end_session(request, response)

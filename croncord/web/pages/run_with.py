@@ -172,7 +172,7 @@ def _require_all(lacking: list[str]) -> None:
         ]
         raise Invalid(
             [
-                FieldError(field, "was not preserved during sign-in; enter it again")
+                FieldError(field, "was cleared when you signed in; enter it again")
                 for field in fields
             ]
         )

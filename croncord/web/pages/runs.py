@@ -24,7 +24,7 @@ _WORDS: dict[str, dict[str, str]] = {
     "trigger": {trigger: TRIGGERS[trigger] for trigger in Trigger},
     "node": {},
     "skipped": {
-        "": "Skipped: unless paused",
+        "": "Skipped: hide for paused jobs",
         "series": "Skipped: show all",
         "none": "Skipped: hide all",
     },

@@ -259,7 +259,7 @@ def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_
     assert f"feature level  1 of {LEVEL}: will rise shortly\n" in croncord("cluster", "status")[1]
     node.state.level = LEVEL
     assert f"feature level  {LEVEL}\n" in croncord("cluster", "status")[1]
-    assert "to roll it back, restore a backup" in croncord("cluster", "hold-level")[1]
+    assert "To roll back the last upgrade, restore a backup" in croncord("cluster", "hold-level")[1]
 
 
 def test_the_status_names_the_nodes_that_must_be_upgraded():

@@ -126,7 +126,7 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
     assert refused == {
         "page": "the job uses the executor http; only the shell executor is supported",
         "after-page": "the job depends on page, which is not imported",
-        "two": "the job runs on 2 of the matching nodes, but CronCord supports only one node or all",
+        "two": "Dkron runs the job on 2 of the matching nodes, but CronCord can run a job only on one node or on all matching nodes",
         "payload": "executor_config has unsupported fields: payload",
     }
     assert items["backup"]["same_runs"] is True

@@ -7,10 +7,11 @@ def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node
     status, out, _ = croncord("job", "why", "backup")
     lines = out.splitlines()
     assert status == 0
-    assert lines[0] == "The run failed with exit status 1."
+    assert lines[0] == "The run failed with exit code 1."
     assert any("user:ada requested the run." in line for line in lines)
     assert any(
-        "n1 accepted the run, and the cluster committed that.  [n1]" in line for line in lines
+        "n1 accepted the run, and the cluster recorded the acceptance.  [n1]" in line
+        for line in lines
     )
     assert "Now:" in lines
     assert lines[-1] == "Next: No run is scheduled."

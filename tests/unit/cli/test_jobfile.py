@@ -223,7 +223,9 @@ def test_what_a_directory_leaves_out_is_known_and_so_are_the_jobs_in_it(tmp_path
         "inner": tmp_path / "team/inner.json",
     }
     written(tmp_path, "name = 'half'\nscript = '", "half.toml.bak")
-    with pytest.raises(ConfigError, match=r"which jobs a skipped file defines: .*half\.toml\.bak"):
+    with pytest.raises(
+        ConfigError, match=r"might delete jobs that the file defines: .*half\.toml\.bak"
+    ):
         names_left_out(read_jobs(tmp_path).left_out)
 
 

@@ -44,7 +44,10 @@ def test_a_rack_is_drained_and_given_back(croncord, racks):
         ("web-a1", True),
         ("web-a2", True),
     ]
-    assert err == "Already draining: web-a0. Undraining this label will undrain these nodes too.\n"
+    assert (
+        err
+        == "Already draining: web-a0. A later `node undrain` with the same --label will undrain these nodes too.\n"
+    )
 
 
 @pytest.mark.parametrize(

@@ -88,7 +88,7 @@ def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node
     assert "failure; to chat" in out
     node.do(node.office.ran(state="failed"))
     out = croncord("notification", "list", "--job", "backup")[1]
-    assert "backup failed (exit status 1)" in out
+    assert "backup failed (exit code 1)" in out
     assert "pending" in out
     told = json.loads(croncord("notification", "list", "--state", "pending", "--json")[1])
     assert told["pending"] == 1

@@ -84,7 +84,7 @@ def test_following_a_run_prints_its_output_alone_on_standard_output(croncord, no
     assert (status, out) == (1, "\\xff\x00 one\r\ntwo")
     assert err.startswith("Run ")
     assert "backup failed on n1" in err
-    assert err.endswith(", exit status 1.\n")
+    assert err.endswith(", exit code 1.\n")
 
 
 @pytest.mark.usefixtures("job")
@@ -373,7 +373,7 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
     assert out.splitlines()[1].startswith("a ")
     assert (
         err
-        == "note: no quorum confirmed this data in time; showing the local copy on n1, which is 0.0 s old\n"
+        == "note: this data may be out of date, because no quorum confirmed it in time; showing the local copy on n1, which is 0.0 s old\n"
     )
 
 

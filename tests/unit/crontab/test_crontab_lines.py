@@ -91,7 +91,7 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
         "MAILTO=ops@example.org\n0 1 * * * a\n0 2 * * * report | mail $MAILTO\n", system=False
     )
     assert setting.notes == (
-        "CronCord sends email through notification channels instead, and stores the logs of each run",
+        "instead of using MAILTO, CronCord sends email through notification channels and stores the logs of each run",
     )
     assert plain.environment == {}
     assert using.environment == {"MAILTO": "ops@example.org"}
@@ -175,7 +175,10 @@ def test_what_is_unusual_is_noted(text, notes):
                 "the command ends with a backslash, which a script would treat as a line continuation"
             ),
         ),
-        ("* * * * * a%\\", "the standard input after % would not end with a newline"),
+        (
+            "* * * * * a%\\",
+            "the text after % (the command's standard input) does not end with a newline, which an imported script cannot reproduce",
+        ),
         ("* * * * * a\x01b", "the line contains control characters"),
         (
             "* * * * * a\udce9b",
@@ -248,7 +251,7 @@ def test_lines_that_depend_on_a_refused_assignment_are_refused_too():
     assert isinstance(before, Entry)
     assert isinstance(lost, Refusal)
     assert after == Refusal(
-        3, "* * * * * b", "it depends on the variable in line 2, which could not be imported"
+        3, "* * * * * b", "this line depends on the variable in line 2, which could not be imported"
     )
 
 

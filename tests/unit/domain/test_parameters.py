@@ -48,7 +48,11 @@ def test_an_answer_is_what_the_script_gets(kind, text, value):
     ("kind", "text", "message"),
     [
         ("number", "1e5", "'1e5' is not a number such as 12 or 0.5"),
-        ("number", "1,500", "'1,500' could be 1500 or 1.500; write it in one of these forms"),
+        (
+            "number",
+            "1,500",
+            "'1,500' could be 1500 or 1.500; write the number that you mean without a comma",
+        ),
         ("number", "1,500,000", "'1,500,000' is not a number such as 12 or 0.5"),
         ("number", "\u0663", "is not a number"),
         ("boolean", "maybe", "'maybe' is neither true nor false"),
@@ -85,17 +89,21 @@ def test_defaults_may_be_written_as_files_have_them():
         ([{"name": "CRONCORD_A"}], "CRONCORD_A", "are set by CronCord"),
         ([{"name": "HOME"}], "HOME", "is also defined in `environment`"),
         ([{"name": "TOKEN"}], "TOKEN", "is also defined in `secrets`"),
-        ([{"name": "A", "kind": "choice"}], "A.choices", "required for a parameter of kind choice"),
+        ([{"name": "A", "kind": "choice"}], "A.choices", "required for a `choice` parameter"),
         (
             [{"name": "A", "choices": ["a"]}],
             "A.choices",
-            "apply only to the kind choice, not to text",
+            "apply only to `choice` parameters, not to `text` parameters",
         ),
         ([{**REGION, "default": "asia"}], "REGION.default", "'asia' is not one of eu, us"),
         ([{"name": "A", "kind": "secret", "default": "hush"}], "A.default", "readable by anyone"),
         ([{"name": "A", "pattern": "("}], "A.pattern", "is not a valid regular expression"),
         ([{"name": "A", "pattern": "(" * 500}], "A.pattern", "is not a valid regular expression"),
-        ([{"name": "A", "kind": "date", "pattern": "."}], "A.pattern", "kinds text and secret"),
+        (
+            [{"name": "A", "kind": "date", "pattern": "."}],
+            "A.pattern",
+            "`text` and `secret` parameters",
+        ),
     ],
 )
 def test_a_declaration_that_makes_no_sense_is_told(parameters, field, message):

@@ -113,7 +113,7 @@ async def test_a_claimed_run_that_never_started_is_too_late_after_its_window(wor
     await world.pass_time(1)
     run = world.run(run_id)
     assert (run.state, run.reason, run.started_at) == (RunState.LOST, Reason.NODE_RESTARTED, None)
-    assert "before its start window closed" in run.detail
+    assert "by the latest allowed start time" in run.detail
     assert world.machine.starts == []
 
 

@@ -129,7 +129,7 @@ def test_the_cut_lies_between_head_and_tail_and_the_reader_was_told_when_it_bega
     for data in (b"abcd", b"efgh", b"ijkl"):
         capture.take(STDOUT, data)
     told = [frame.payload for frame in frames_of(spool) if frame.stream == SYSTEM]
-    assert b"the last 3 bytes will appear here" in told[0]
+    assert b"The last 3 bytes will appear here" in told[0]
     capture.end(b"{}")
     assert [(f.stream, f.payload) for f in frames_of(spool) if f.payload != told[0]] == [
         (STDOUT, b"abcd"),

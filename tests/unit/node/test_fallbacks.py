@@ -124,7 +124,7 @@ def test_limit_of_open_files_that_cannot_be_restored_is_logged(monkeypatch, capl
     monkeypatch.setattr(own_process, "_OPEN_FILES", (17, 17))
     monkeypatch.setattr(resource, "prlimit", failing(errno.EPERM))
     own_process.restore_open_files(os.getpid())
-    assert "scripts inherit the node's limit" in caplog.text
+    assert "they inherit the daemon's limit" in caplog.text
 
 
 async def restart(bench):

@@ -163,7 +163,7 @@ async def test_files_that_a_restart_of_the_machine_may_have_cut_short_are_not_ke
     directory = run_directory(tmp_path / "run", {"a": b"1"})
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")
     told = (await keep(memory_logs, KEY, directory))[1]
-    assert told.endswith("artifacts: the host rebooted before they were stored")
+    assert told.endswith("artifacts: the host rebooted before the artifacts were stored")
     monkeypatch.undo()
     await keep(memory_logs, KEY, directory)
     monkeypatch.setattr(left_files, "boot_id", lambda: "another")

@@ -305,7 +305,7 @@ async def test_a_worker_may_not_speak_for_others(site):
     await eventually(lambda: site.attachment.state.nodes)
     now = site.clock.now()
     command = RemoveNode(at=now, name="n1", force=True)
-    with pytest.raises(Exception, match="w1 is not allowed to propose RemoveNode"):
+    with pytest.raises(Exception, match="w1 is not allowed to submit the command RemoveNode"):
         await site.attachment.propose(command)
 
 

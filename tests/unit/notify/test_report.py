@@ -77,7 +77,7 @@ def test_a_report_says_what_failed_and_what_took_longer():
     assert report[0].endswith(": 7 runs of 3 jobs, 2 failed")
     assert [line.strip() for line in report[2:] if line] == [
         "Failed",
-        f"backup: 1 of 3 runs, last {NOON - timedelta(hours=1):%Y-%m-%d %H:%M} UTC (exit status 3)",
+        f"backup: 1 of 3 runs, last {NOON - timedelta(hours=1):%Y-%m-%d %H:%M} UTC (exit code 3)",
         f"mail: 1 of 1 run, last {NOON:%Y-%m-%d %H:%M} UTC (missed)",
         "Took longer than the week before",
         "load: 10 min, was 60 s",

@@ -81,7 +81,7 @@ async def test_a_service_takes_and_shows_every_notice(senders, kind):
     if kind not in ("pagerduty", "opsgenie"):
         assert len(there.shown) == len(TROUBLE + GOOD)
     assert all("CronCord: " in text or kind == "opsgenie" for text in there.shown)
-    assert "backup failed (exit status 3)" in there.shown[0].replace("\\", "")
+    assert "backup failed (exit code 3)" in there.shown[0].replace("\\", "")
 
 
 @pytest.mark.parametrize("kind", SERVICES)

@@ -96,7 +96,7 @@ async def test_a_webhook_gets_each_kind_as_slack_and_programs_read_it(sinks):
     assert sink.events() == list(KINDS)
     first = sink.payloads()[0]
     assert first["text"].startswith(
-        "CronCord: &lt;!channel&gt; backup failed (exit status 3), 2 times in a row."
+        "CronCord: &lt;!channel&gt; backup failed (exit code 3), 2 times in a row."
     )
     assert first["run"]["exit_code"] == 3
     assert first["job"] == {"id": "j1", "name": "<!channel> backup", "failures_in_a_row": 2}
@@ -182,7 +182,7 @@ async def test_an_address_that_was_sealed_under_another_secret_is_said_to_be_unr
     sealed = SecretVault(b"another secret").seal(f"{CHANNEL_SEAL}ops", "http://127.0.0.1/")
     odd = msgspec.structs.replace(channel("webhook"), sealed=sealed)
     words, _ = await refused(sinks.send(state(), odd, delivery()))
-    assert "set the channel again" in words
+    assert "save the channel again" in words
 
 
 async def test_the_heartbeat_is_a_call_of_its_address(sinks):
@@ -213,7 +213,7 @@ async def test_mail_gets_each_kind(sinks):
     assert sender == "cron@example.com"
     assert receivers == ["ops@example.com", "ada@example.com"]
     assert first["Subject"] == (
-        "CronCord: <!channel> backup failed (exit status 3), 2 times in a row"
+        "CronCord: <!channel> backup failed (exit code 3), 2 times in a row"
     )
     assert first["Message-ID"] == "<id-failure@c1.croncord.invalid>"
     assert "no space left" in first.get_content()
@@ -368,9 +368,9 @@ async def test_only_commands_that_the_node_allows_are_run(sinks):
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("echo oh no >&2; exit 3", "page: exit status 3: oh no"),
+        ("echo oh no >&2; exit 3", "page: exit code 3: oh no"),
         ("kill -9 $$", "page: signal 9"),
-        ("sleep 2 & exit 4", "page: exit status 4"),
+        ("sleep 2 & exit 4", "page: exit code 4"),
         ("exec sleep 600", "page did not finish within 0 s"),
     ],
 )

@@ -50,7 +50,7 @@ def test_who_repeats_a_request_cannot_read_the_answer(inviting):
     again = inviting.seal(inviting.open(call.body, keys(made)), ANSWER)
     assert answer != again
     for heard in (answer, again):
-        with pytest.raises(Unauthenticated, match=r"cannot verify .* a node that knows the token"):
+        with pytest.raises(Unauthenticated, match=r"cannot verify .* that it knows the join token"):
             thief.read(heard)
         assert call.read(heard).secret == SECRET
 

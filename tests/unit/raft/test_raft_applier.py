@@ -86,7 +86,7 @@ async def test_an_outcome_that_is_not_kept_any_more_is_called_unknown(monkeypatc
         applier.apply(number + 1, entry(number))
     future = applier.expect(request(1))
     applier.apply(9, entry(1))
-    with pytest.raises(OutcomeUnknown, match="no longer stored"):
+    with pytest.raises(OutcomeUnknown, match="result has expired"):
         await future
     assert len(applier.state.jobs) == 3
 

@@ -67,7 +67,9 @@ def test_another_secret_and_another_name_are_told_as_the_reason(ends):
     cyd = ends("dan")
     cyd.knows_address("bob", ada.address)
     assert turn_until(
-        lambda: reason(cyd, "bob") == "is not at its address: ada responded instead", ada, cyd
+        lambda: reason(cyd, "bob") == "is not at the expected address: ada responded there instead",
+        ada,
+        cyd,
     )
 
 

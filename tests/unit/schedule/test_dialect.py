@@ -80,7 +80,10 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
             "weekday: 'mon#6': # must be followed by 1 to 5, as in MON#2 for the second Monday of the month",
         ),
         ("0 0 * * L", "weekday: L needs a day, as in 5L for the last Friday of the month"),
-        ("0 0 * * 1,2#1", "weekday: plain weekdays and those with # or L cannot share one list"),
+        (
+            "0 0 * * 1,2#1",
+            "weekday: a list cannot mix plain weekdays, such as MON, with weekdays that use # or L",
+        ),
         ("0 0 15W,20 * *", "day of month: W (nearest weekday) cannot be part of a list"),
         ("0 0 L-3 * *", "day of month: 'L-3': counting back from the last day is not supported"),
         ("*/0 * * * *", "minute: the step '0' is not a whole number above 0"),

@@ -136,15 +136,17 @@ UNEVEN = "{} in the {} field gives uneven intervals: counting restarts {}."
         ("0 */5 * * *", [UNEVEN.format("*/5", "hour", "at 0 every day")]),
         ("0 0 1 */5 *", [UNEVEN.format("*/5", "month", "every January")]),
         ("*/11 * * * * *", [UNEVEN.format("*/11", "second", "at 0 every minute")]),
-        ("*/100 * * * *", ["*/100 in the minute field means only 0."]),
+        ("*/100 * * * *", ["*/100 in the minute field matches only the value 0."]),
         ("0 0 29 2 *", ["Runs only on 29 February, that is in leap years."]),
         (
             "0 0 29 * *",
-            ["In February it runs in leap years only; L is the last day of every month."],
+            [
+                "In February it runs in leap years only; use L to run on the last day of every month."
+            ],
         ),
         (
             "0 0 31 * *",
-            ["Months without a 31st are skipped; L is the last day of every month."],
+            ["Months without a 31st are skipped; use L to run on the last day of every month."],
         ),
         ("0 0 31 1,3,5 *", []),
         ("0 0 31 * 1", [EITHER]),
@@ -161,14 +163,16 @@ UNEVEN = "{} in the {} field gives uneven intervals: counting restarts {}."
         ("@at 2027-01-01T00:00:00Z", []),
         (
             "* 2 * * *",
-            ["Runs in every minute of these hours; write 0 in the minute field for once an hour."],
+            [
+                "Runs every minute during the specified hours; to run once an hour, write 0 in the minute field."
+            ],
         ),
         (
             "H H * * *",
             [
                 (
-                    "H is a number chosen when the job is created, so the job's actual times "
-                    "will differ from these. It will run just as often."
+                    "H is a number chosen when the job is created, so the job's actual run times "
+                    "will differ from this preview. The job will run just as often."
                 )
             ],
         ),

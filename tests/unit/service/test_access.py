@@ -238,10 +238,10 @@ async def test_a_signin_link_opens_one_session(office):
 async def test_a_link_is_good_for_its_purpose_only(office):
     access = office.services.access
     setup = await access.make_link(None, "setup")
-    with pytest.raises(NotFound, match="a different purpose"):
+    with pytest.raises(NotFound, match="the wrong kind of link"):
         await access.use_link(setup, HERE)
     signin = await access.make_link(None, "signin")
-    with pytest.raises(NotFound, match="a different purpose"):
+    with pytest.raises(NotFound, match="the wrong kind of link"):
         await access.set_up(signin, "ada", PASSWORD, HERE)
 
 

@@ -54,7 +54,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
         with pytest.raises(kind, match=told) as refused:
             await change
         assert HIDDEN not in f"{refused.value} {refused.value.hint}"
-    with pytest.raises(Conflict, match=f"{HIDDEN} runs after 'grab'"):
+    with pytest.raises(Conflict, match=f"{HIDDEN} depends on 'grab'"):
         await jobs.delete(ADMIN, "grab")
     seen = await shared.services.audit.page(TEAM_A, AuditFilter())
     outcomes = [entry["outcome"] for entry in seen["items"]]

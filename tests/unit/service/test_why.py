@@ -35,15 +35,15 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
         "2026-11-24T12:01:00.000Z",
         None,
     )
-    assert told["summary"] == "The run succeeded with exit status 0."
+    assert told["summary"] == "The run succeeded with exit code 0."
     texts = [sentence["text"] for sentence in told["sentences"]]
     assert texts == [
         "The run was scheduled at 2026-11-24 12:01:00 UTC.",
         "The leader n1 decided to start the run.",
         f"The leader n1 assigned the run to {run.node}.",
-        f"{run.node} accepted the run, and the cluster committed that.",
+        f"{run.node} accepted the run, and the cluster recorded the acceptance.",
         f"The script started on {run.node}.",
-        "The run succeeded with exit status 0.",
+        "The run succeeded with exit code 0.",
     ]
     decided = told["sentences"][1]
     assert (decided["node"], decided["term"]) == ("n1", 1)
@@ -54,7 +54,7 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
 async def test_a_tick_that_failed_tells_the_exit_status():
     cluster, run = launched()
     cluster.finish(run, RunState.FAILED)
-    assert (await cluster.why(at(60)))["summary"] == "The run failed with exit status 1."
+    assert (await cluster.why(at(60)))["summary"] == "The run failed with exit code 1."
 
 
 async def test_a_tick_that_is_running_names_the_node():
@@ -92,9 +92,9 @@ async def test_every_attempt_of_a_retried_tick_is_told():
     (again,) = cluster.claim_all()
     cluster.finish(again)
     told = await cluster.why(at(60))
-    assert f"Attempt 1 on {run.node} failed with exit status 1. Another attempt" in text_of(told)
+    assert f"Attempt 1 on {run.node} failed with exit code 1. Another attempt" in text_of(told)
     assert "retries" in rules_of(told)
-    assert told["summary"] == "The run succeeded with exit status 0."
+    assert told["summary"] == "The run succeeded with exit code 0."
 
 
 async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
@@ -103,7 +103,7 @@ async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
     cluster.do(PauseJob(at=at(70), by="user:ada", job_id=run.job_id, paused=True))
     told = await cluster.why(at(60))
     assert told["summary"] == (
-        "The run failed with exit status 1 (no further attempt was made: paused)."
+        "The run failed with exit code 1 (no further attempt was made: paused)."
     )
 
 

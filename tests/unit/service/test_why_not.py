@@ -38,7 +38,7 @@ async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
     told = await cluster.why("2026-03-29T02:30")
     assert (told["kind"], told["reason"]) == ("clock_change", "dst_gap")
     assert [row["id"] for row in told["runs"]] == [run.id]
-    assert told["summary"] == "The run succeeded with exit status 0."
+    assert told["summary"] == "The run succeeded with exit code 0."
 
 
 async def test_a_repeated_wall_time_is_dst_repeat():
@@ -59,7 +59,7 @@ async def test_a_time_between_ticks_names_its_neighbours():
     assert told["sentences"][0]["text"] == (
         "No run is scheduled at 2026-11-24 12:06:30 UTC: the previous scheduled time is "
         "2026-11-24 12:05:00 UTC and the next scheduled time is 2026-11-24 12:10:00 UTC. "
-        "Showing the nearest time, 2026-11-24 12:05:00 UTC."
+        "Showing the nearest scheduled time, 2026-11-24 12:05:00 UTC."
     )
     assert told["kind"] == "row"
 
@@ -73,7 +73,7 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
     assert told["next"]["at"] == "2026-11-24T12:01:00.000Z"
     assert told["next"]["text"] == (
         "The next run is scheduled for 2026-11-24 12:01:00 UTC, on one of n1, n3 "
-        "(target.strategy least_loaded); 3 of 3 nodes match, 2 available for new runs."
+        "(selected by the least_loaded strategy); 3 of 3 nodes match, 2 available for new runs."
     )
 
 
@@ -99,7 +99,9 @@ async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
     cluster.replica.quorum = False
     told = await cluster.why(at(120))
     assert told["kind"] == "undecided"
-    assert told["now"][0]["text"] == "The cluster has no leader with quorum, so no runs can start."
+    assert told["now"][0]["text"] == (
+        "The cluster has no leader or has lost quorum, so no runs can start."
+    )
 
 
 async def test_a_tick_that_the_ledger_keeps_no_more():

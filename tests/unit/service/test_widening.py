@@ -61,7 +61,7 @@ async def test_an_empty_list_of_tags_is_no_grant_for_all_jobs(office):
         people.create_user(ADMIN, {"name": "dan", "password": PASSWORD, "grants": everything}),
         people.change_user(ADMIN, "eve", {"grants": everything}),
     ):
-        with pytest.raises(Invalid, match="matches no jobs; omit it to match all jobs"):
+        with pytest.raises(Invalid, match="matches no jobs; omit the list to match all jobs"):
             await asked
     told = await people.change_user(ADMIN, "eve", {"grants": [{"role": "viewer"}]})
     assert (await people.change_user(ADMIN, "eve", {"grants": told["grants"]})) == told
@@ -91,7 +91,7 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):
     run = await jobs.run(STARTER, "backup", environment={"MONTH": "2"})
     assert run["environment"] == {"MONTH": "2"}
     for name in ("BASH_ENV", "BASH_FUNC_echo%%", "PYTHONPATH", "LD_PRELOAD", "month"):
-        with pytest.raises(Forbidden, match="only the variables that the job defines"):
+        with pytest.raises(Forbidden, match="only the variables that the job already defines"):
             await jobs.run(STARTER, "backup", environment={"MONTH": "2", name: "x"})
     edited = await jobs.run(TEAM_A, "backup", environment={"EXTRA": "x"})
     assert edited["environment"] == {"EXTRA": "x"}

@@ -220,7 +220,7 @@ async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(door):
         "pending",
     )
     assert item["attempts"][0]["error"] == "no connection"
-    assert item["text"] == "backup failed (exit status 1)"
+    assert item["text"] == "backup failed (exit code 1)"
     assert (await door.get(f"{API}?job=backup&state=delivered"))["items"] == []
     body = {"name": "b", "grants": [{"role": "operator", "tags": ["team-b"]}]}
     made = await (await door.ask("POST", "/api/v1/tokens", json=body)).json()

@@ -4,7 +4,7 @@ async def test_why_answers_over_the_api(door):
     told = await door.get("/api/v1/jobs/backup/why", role="viewer")
     assert (told["kind"], told["job"]) == ("row", "backup")
     assert told["runs"][0]["id"] == run_id
-    assert told["summary"] == "The run failed with exit status 1."
+    assert told["summary"] == "The run failed with exit code 1."
     assert told["next"]["placement"]["text"] == "2 of 2 nodes match"
 
 

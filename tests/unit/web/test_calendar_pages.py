@@ -94,7 +94,9 @@ async def test_a_calendar_comes_from_a_file_and_keeps_its_periods(visitor):
     assert "line 2 is not valid UTF-8" in page
     assert "iconv -f windows-1252" in page
     page = await refused(await send_file(visitor, b" " * (3 * 2**20), typed))
-    assert "a.ics is larger than 2 MiB; use `croncord calendar import` for up to 16 MiB" in page
+    assert (
+        "a.ics is larger than 2 MiB; use `croncord calendar import` for files up to 16 MiB" in page
+    )
     assert 'value="summer"' in page
     page = await saved(visitor, await send_file(visitor, FILE.encode(), typed))
     assert 'class="hit"' in page

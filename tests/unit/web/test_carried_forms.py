@@ -98,7 +98,7 @@ async def test_a_secret_value_and_a_file_for_a_run_are_asked_for_again(visitor):
     sent = fields_of(await answer.text(), "/jobs/load/run")
     answer = await visitor.client.post("/jobs/load/run", data=sent, allow_redirects=False)
     page = await answer.text()
-    assert (answer.status, page.count("was not preserved during sign-in; enter it again")) == (
+    assert (answer.status, page.count("was cleared when you signed in; enter it again")) == (
         422,
         4,
     )  # each with a link

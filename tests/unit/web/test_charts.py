@@ -72,7 +72,7 @@ def test_a_meter_warns_before_it_is_full(share, tone, width):
         (1, 1, 1, "The cluster has a single voter. If it fails, no new runs start."),
         (3, 3, 2, "The cluster can tolerate 1 voter failure."),
         (3, 2, 2, "If one more voter fails, no new runs start."),
-        (3, 1, 2, "A quorum needs 2 voters, with only 1 reachable now."),
+        (3, 1, 2, "A quorum needs 2 voters. Reachable voters: 1."),
         (4, 4, 3, "The cluster can tolerate 1 voter failure."),
         (5, 5, 3, "The cluster can tolerate 2 voter failures."),
         (2, 2, 2, "If one more voter fails, no new runs start."),

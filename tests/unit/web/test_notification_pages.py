@@ -208,7 +208,7 @@ async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role
         for page in (HERE, f"{HERE}?job=%3Cb%3Ejob", "/jobs/%3Cb%3Ejob"):
             text = await visitor.text(page)
             check_html(text)
-            assert "&lt;b&gt;job failed (exit status 1)" in text, page
+            assert "&lt;b&gt;job failed (exit code 1)" in text, page
             assert "&lt;i&gt;no connection" in text, page
             assert f"/runs/{run}" in text
             assert "<b>job" not in text

@@ -52,7 +52,7 @@ def main() -> None:
         if not reason:
             module.exit_json(changed=False)
         if service["ActiveState"] in ("failed", "inactive"):
-            _fail(module, f"the service stopped with exit status {service['ExecMainStatus']}")
+            _fail(module, f"the service stopped with exit code {service['ExecMainStatus']}")
         if int(service["NRestarts"]) >= restarts + STARTS_MAX:
             _fail(module, "the service keeps restarting")
         if time.monotonic() > deadline:
