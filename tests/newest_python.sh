@@ -38,7 +38,7 @@ expect_run() {
   run=$(croncord job run "$job" --wait --json) || true # its status is the job's; the state is checked
   found=$(field state <<<"$run")
   [ "$found" = "$state" ] || fail "job $job ended as $found, not $state: $run"
-  found=$(croncord run log "$(field id <<<"$run")")
+  found=$(croncord run logs "$(field id <<<"$run")")
   [ "$found" = "$log" ] || fail "job $job logged '$found', not '$log'"
   echo "job $job: $state"
 }
