@@ -245,7 +245,7 @@ class BackupReader:
         )
 
     def _damaged(self, what: str) -> StoreError:
-        return self._refused(f"is damaged: {what}", "Take the backup again, or use another one.")
+        return self._refused(f"is corrupted: {what}", "Take the backup again, or use another one.")
 
     def _refused(self, what: str, hint: str) -> StoreError:
         return StoreError(f"{self._name} {what}", hint=hint)

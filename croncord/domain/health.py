@@ -395,7 +395,6 @@ def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     jobs = cluster.get("troubled_jobs") or ()
     if not jobs:
         return
-    told = "jobs that have not succeeded since their last problem: " + named(
-        [f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs]
-    )
+    told = named([f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs])
+    told += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
     yield HealthCheck("jobs", "warning", told, f"croncord job why {jobs[0]['job']}")

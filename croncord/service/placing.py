@@ -23,7 +23,7 @@ def placement(state: ClusterState, spec: JobSpec) -> PlacementView:
     ]
     total = len(state.nodes)
     text = f"{len(members)} of {total} node{'' if total == 1 else 's'} "
-    text += "matches" if len(members) == 1 else "match"
+    text += "matches" if 1 in (len(members), total) else "match"
     if len(free) < len(members):
         text += f", {len(free)} available for new runs"
     return PlacementView(

@@ -21,7 +21,7 @@ from croncord.state.commands import (
 from croncord.state.endings import end_run
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import new_run, skipped
-from croncord.state.state import ClusterState, Outcome, Refusal, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 REMOVED_KEPT = 1000
 """Disks that are remembered as removed."""
@@ -180,7 +180,7 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
         if any(use.request_sha256 == command.request_sha256 for use in token.uses):
             return Outcome(role)
         if refusal := _spent(token):
-            return Outcome(refusal=refusal)
+            return refusal
     old = state.nodes.get(command.name)
     if old is not None and old.up and not old.joining:
         return refuse(
@@ -209,9 +209,13 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
     return Outcome(role)
 
 
-def _spent(token: JoinToken) -> Refusal | None:
+def _spent(token: JoinToken) -> Outcome | None:
     if token.uses_left > 0:
         return None
     last = token.uses[-1] if token.uses else None
     by = f" by {last.name}" if last else ""
-    return Refusal("forbidden", f"the join token was used already{by}")
+    return refuse(
+        "forbidden",
+        f"the join token was already used{by}",
+        before=f"the join token was used already{by}",
+    )

@@ -283,7 +283,7 @@ class _Calls:
         self._check_without_body(request)
         key, offset = _key(request), _number(request, "offset")
         if self._logs.damaged(key):
-            raise StoreError(f"this node's copy of the logs of run {key.run_id} is damaged")
+            raise StoreError(f"this node's copy of the logs of run {key.run_id} is corrupted")
         if self._logs.status(key) is None:
             raise NotFound(f"this node has no logs for run {key.run_id}")
         follow = request.query.get("follow") == "1"

@@ -89,7 +89,7 @@ def test_a_token_lets_one_machine_in_once(growing):
     growing.take(second)
     third = growing.machine("n3")
     growing.give(third, token)
-    assert "the join token was used already by n2" in start_in_vain(third)
+    assert "the join token was already used by n2" in start_in_vain(third)
     growing.give(third, "")
     assert "without a join token or the cluster secret" in start_in_vain(third)
 

@@ -59,7 +59,7 @@ def test_the_cut_middle_is_glimpsed_live_and_looks_the_same_later_on_every_node(
 
     def has_glimpses():
         shown = events(open_events(fleet["n2"], run_id))
-        found = [text for stream, text in shown if stream == "system" and "further on" in text]
+        found = [text for stream, text in shown if stream == "system" and "Latest lines" in text]
         # One may fall between the x and their line.
         return len(found) >= 3 and any("line " in it for it in found)
 

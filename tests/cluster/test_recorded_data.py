@@ -26,7 +26,7 @@ pytestmark = pytest.mark.cluster
 EACH_RELEASE = pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
 
 REWORDED = {
-    "0 of 1 node match now": "0 of 1 node match",
+    "0 of 1 node match now": "0 of 1 node matches",
     "1 of 1 node matches now": "1 of 1 node matches",
     "a run of reviewed waits for approval": "a run of reviewed is waiting for approval",
     "mends works again": "mends recovered",

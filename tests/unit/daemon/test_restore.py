@@ -142,7 +142,7 @@ async def test_a_dry_run_says_what_is_in_the_file_and_changes_nothing(here, caps
     ("spoil", "words"),
     [
         (lambda data: data[:-40], "is truncated"),
-        (lambda data: data[:200] + bytes([data[200] ^ 1]) + data[201:], "is damaged"),
+        (lambda data: data[:200] + bytes([data[200] ^ 1]) + data[201:], "is corrupted"),
         (lambda _: b"#!/bin/sh\n", "is not a CronCord backup"),
     ],
     ids=["cut short", "damaged", "something else"],

@@ -87,7 +87,7 @@ def test_a_file_with_one_changed_byte_is_refused(position, change):
     damaged[position] ^= change
     assert any(
         words in refusal(bytes(damaged))
-        for words in ("is damaged", "is truncated", "not a CronCord backup")
+        for words in ("is corrupted", "is truncated", "not a CronCord backup")
     )
 
 
@@ -99,7 +99,9 @@ def test_two_halves_of_different_backups_are_no_backup():
 
 
 def test_bytes_after_the_end_and_frames_in_the_wrong_order_are_refused():
-    assert refusal(WHOLE + b"x") == "b.backup is damaged: there is extra data after the end marker"
+    assert (
+        refusal(WHOLE + b"x") == "b.backup is corrupted: there is extra data after the end marker"
+    )
     assert "is out of order" in refusal(written(("rows", b"", 0), ("state", b"", 0)))
 
 

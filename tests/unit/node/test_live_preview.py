@@ -9,7 +9,10 @@ def test_a_second_passes_before_the_first_glimpse_and_it_says_how_far_the_output
     glimpses.note(b"one\ntwo\n", 100.0)
     assert glimpses.due_at == 101.0
     assert glimpses.take(100.9) == b""
-    assert glimpses.take(101.0) == b"8 bytes further on, not all of them kept:\none\ntwo"
+    assert (
+        glimpses.take(101.0)
+        == b"Latest lines, 8 bytes past the log size limit (not all are stored):\none\ntwo"
+    )
     assert glimpses.due_at is None
     assert glimpses.take(999.0) == b""
 

@@ -53,7 +53,7 @@ def test_a_token_lets_one_machine_in_however_often_it_asks(cluster):
     assert admit(cluster, "n3").refusal is None
     assert cluster.state.digest() == digest
     refusal = admit(cluster, "n4", "another request").refusal
-    assert (refusal.code, refusal.message) == ("forbidden", "the join token was used already by n3")
+    assert (refusal.code, refusal.message) == ("forbidden", "the join token was already used by n3")
     assert "n4" not in cluster.state.nodes
 
 
