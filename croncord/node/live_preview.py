@@ -47,7 +47,7 @@ class Glimpses:
         told = b"\n".join(lines[-GLIMPSE_LINES:])
         self._newest = b""
         self._due = now + max(PAUSE_SECONDS, (now - self._began) / RARER)
-        return b"Latest lines, %d bytes past the log size limit (not all are stored):\n%b" % (
+        return b"Latest lines after %d more bytes of logs (not all are stored):\n%b" % (
             self._bytes,
             told,
         )
