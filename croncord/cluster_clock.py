@@ -216,7 +216,7 @@ class ClusterClock:
             sides = (
                 "the other nodes report a different time"
                 if verdict.is_settled
-                else "no other node confirms its time"
+                else "no other node confirms that this clock is correct"
             )
             ahead = _by(told - verdict.origin, "ahead", "behind")
             log.warning("ignoring this node's system clock: it is %s, and %s", ahead, sides)

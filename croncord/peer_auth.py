@@ -95,7 +95,9 @@ class PeerVerifier:
         stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
         if abs(_milliseconds(stamp) - now_ms) > self._window_ms:
             raise Unauthenticated(
-                "the clocks of the calling node and the receiving node differ too much", hint=_HINT
+                "the clocks of the calling node and the receiving node differ by more than "
+                f"{self._window_ms // 1000} s",
+                hint=_HINT,
             )
         if not 0 < len(nonce) <= _NONCE_LENGTH_MAX or nonce in self._seen:
             raise Unauthenticated(

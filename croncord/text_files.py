@@ -88,7 +88,7 @@ def pasted_signs(text: str, error: str) -> str:
         return "Remove the Markdown code fences (the lines with ```) from the file."
     strange = next((c for c in near if c in _PASTED), "")
     return (
-        f"The text at or just before that line contains {_PASTED[strange]}. Replace it with the plain ASCII "
+        f"That line or the line before it contains {_PASTED[strange]}. Replace it with the plain ASCII "
         "character."
         if strange
         else ""

@@ -99,7 +99,7 @@ def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
         jobs, channel = pair_in(entry)
         if jobs == "tag:" or not channel.strip():
             raise ValueError(
-                f"{entry[:64]!r} is not a valid routing rule (examples: tag:db=dba-chat, etl-=etl-chat)"
+                f"{entry[:64]!r} is not a valid routing rule; write tag:TAG=CHANNEL or JOB_NAME_PREFIX=CHANNEL (examples: tag:db=dba-chat, etl-=etl-chat)"
             )
         found.setdefault(jobs, []).append(channel.strip())
     return [

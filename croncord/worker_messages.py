@@ -254,5 +254,5 @@ def length_of(head: bytes) -> int:
     """Return how long the body is after these four bytes. Raises Malformed."""
     length = int.from_bytes(head)
     if length > BODY_BYTES_MAX:
-        raise Malformed(f"a message of {length} bytes is too long")
+        raise Malformed(f"a message of {length} bytes exceeds the limit of {BODY_BYTES_MAX} bytes")
     return length

@@ -135,8 +135,8 @@ def say_backup(header: Header, reader: BackupReader) -> None:
     )
     if header.secrets:
         note(
-            "Secrets are encrypted with the cluster secret, which is not in the backup. Store a separate copy of "
-            "the cluster secret. It is in the file named by --secret-file, or in DATA_DIR/cluster.secret on any node."
+            "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "
+            "On any node, the cluster secret is in the file named by --secret-file, or in DATA_DIR/cluster.secret."
         )
 
 

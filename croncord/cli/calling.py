@@ -32,6 +32,6 @@ async def _run(call: Call, args: argparse.Namespace) -> int:
             if client.stale is not None:
                 node, seconds = client.stale
                 note(
-                    f"note: this data may be out of date, because no quorum confirmed it in time; "
-                    f"showing the local copy on {node}, which is {seconds} s old"
+                    f"note: this data may be out of date, because a quorum of nodes did not confirm it in time; "
+                    f"showing the copy stored on {node} ({seconds} s old)"
                 )

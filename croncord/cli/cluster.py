@@ -103,7 +103,7 @@ def add_join_token(verbs: Verbs[Any]) -> None:
     verb.add_argument(
         "--role",
         choices=get_args(NodeRole),
-        help="role of the new node; auto makes it a voter (it counts toward the quorum) if the cluster has fewer than five voters;  "
+        help="role of the new node; with auto, the node becomes a voter (counts toward the quorum) if the cluster has fewer than five voters; "
         "default: the role that the node requests",
     )
     verb.add_argument(
@@ -274,7 +274,7 @@ async def change_cluster(client: Client, args: argparse.Namespace) -> None:
         say_json(answer)
     elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
         say(
-            "Feature level held. The hold applies only to the next upgrade, because the last upgrade is already complete. "
+            "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
             "To roll back the last upgrade, restore a backup."
         )
     else:

@@ -120,7 +120,7 @@ def _import(args: argparse.Namespace) -> int:
     cron = CRONS[args.cron] if args.cron else None
     found = find_crontabs(files, system=args.system, user=args.user, cron=cron)
     for path in found.ignored:
-        note(f"note: skipped {words.printable(path)}: cron ignores files with such a name")
+        note(f"note: skipped {words.printable(path)}: cron ignores this file because of its name")
     if not args.tz:
         note(f"note: schedules use {zone}, the time zone of this host")
     return connected(lambda client, _: _follow(client, found, zone, args))(args)

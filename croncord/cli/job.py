@@ -47,8 +47,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     listing.add_argument("--tag", help="only jobs with this tag")
     listing.add_argument(
         "--state",
-        help="only jobs in this state: paused, running or waiting (queued or not run yet); "
-        "a run state such as failed matches the job's last run",
+        help="only jobs in this state: paused, running or waiting (which means queued or not run yet); "
+        "you can also pass a run state, such as failed, to list jobs whose last run has that state",
     )
     listing.add_argument("--node", metavar="NAME", help="only jobs that can run on this node")
     listing.add_argument(

@@ -139,7 +139,7 @@ def _spared(
         elif file := elsewhere.get(change.name):
             name = words.cell(change.name)
             note(
-                f"Not deleting {name}: it is defined in {words.printable(str(file))}, which was skipped."
+                f"Not deleting {name}: it is defined in {words.printable(str(file))}, a file that is not being applied."
             )
         elif may_delete(change.name):
             yield change

@@ -91,7 +91,7 @@ def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
             value = _parsed(text, file, kind) if "script" in text else None  # each job has one
         except CronCordError as error:
             if kinds and must_tell:
-                message = f"--prune cannot parse a skipped file, so it might delete jobs that the file defines: {error.message}"
+                message = f"a file in the directory is not being applied and cannot be parsed, so --prune might delete jobs that the file defines: {error.message}"
                 raise ConfigError(
                     message, hint="Fix the file, or move it out of the directory."
                 ) from None

@@ -17,7 +17,7 @@ _STATES = ("up", "down", "draining", "joining")
 _LEVELS = ("debug", "info", "warning", "error", "default")
 _FORCE = (
     "remove the node even if it has active runs; "
-    "each run is marked lost or restarted on another node, depending on the job's --delivery setting"
+    "these runs are marked as lost, or restarted on another node if the job's delivery setting is at_least_once"
 )
 
 

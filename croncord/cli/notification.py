@@ -158,7 +158,10 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
         Column("DESTINATION", lambda c: words.cell(c["shown"])),
         Column("DEFAULT", lambda c: "yes" if c["is_default"] else "-"),
         Column("USED BY", lambda c: words.cell(", ".join(c["jobs"])) or "-"),
-        Column("READABLE", lambda c: "yes" if c["is_readable"] else "no, set it again"),
+        Column(
+            "READABLE",
+            lambda c: "yes" if c["is_readable"] else "no (cannot decrypt; set the channel again)",
+        ),
     ]
     say_table(columns, answer["items"], "There are no channels.")
 

@@ -100,9 +100,9 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--skipped",
         choices=("all", "none", "series", "unpaused"),
-        help="how to list skipped runs: 'all' lists each one; 'none' hides them; 'series' collapses "
-        "many consecutive ones into one line; 'unpaused' is like 'series' but hides the runs of paused jobs; "
-        "default: series, or all with --json",
+        help="how to list skipped runs: 'all' lists each one; 'none' hides them; 'series' collapses a long series of "
+        "skipped runs into one line; 'unpaused' is like 'series' but hides the skipped runs of paused jobs; "
+        "default: 'series' ('all' if you use --json)",
     )
     parser.add_argument(
         "--limit",
@@ -203,7 +203,7 @@ def summary(run: dict[str, Any]) -> str:
 
 
 _RECOVERED = {
-    "quorum": "the node was lost; the logs contain everything that a majority of the replicas had on disk",
+    "quorum": "the node was lost; the recovered logs contain everything that a majority of the log copies had on disk",
     "partial": "the node was lost; the logs may be incomplete",
 }
 

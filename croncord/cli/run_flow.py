@@ -44,7 +44,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         action="append",
         type=pair,
         metavar="KEY=VALUE",
-        help="environment variable for the new run; replaces all variables passed to the original run; repeatable",
+        help="environment variable for the new run; repeatable; if you use this option, none of the variables passed to the original run are reused",
     )
 
 

@@ -81,7 +81,9 @@ def _remark(page: dict[str, Any]) -> None:
     if page["next_cursor"]:
         note("note: there may be more matches; increase --limit to see them")
     if page["nodes_not_answering"]:
-        note(f"note: no response from {', '.join(page['nodes_not_answering'])}")
+        note(
+            f"note: these nodes did not respond to the search: {', '.join(page['nodes_not_answering'])}"
+        )
     if page["runs_not_searched"]:
         note(
             f"note: the logs of {words.plural(page['runs_not_searched'], 'run')} could not be searched"

@@ -47,7 +47,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--dst",
         choices=POLICIES,
         default="cron",
-        help="how to handle local times that daylight saving time skips or repeats; default: cron",
+        help="how to handle local times that daylight saving time skips or repeats; default: cron (behave like Debian's cron)",
     )
 
 

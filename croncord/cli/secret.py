@@ -120,7 +120,10 @@ async def list_secrets(client: Client, args: argparse.Namespace) -> None:
         Column("USED BY", lambda s: words.cell(", ".join(s["jobs"])) or "-"),
         Column("UPDATED", lambda s: words.relative(s["updated_at"], now)),
         Column("UPDATED BY", lambda s: words.cell(s["updated_by"])),
-        Column("READABLE", lambda s: "yes" if s["is_readable"] else "no, set it again"),
+        Column(
+            "READABLE",
+            lambda s: "yes" if s["is_readable"] else "no (cannot decrypt; set the secret again)",
+        ),
     ]
     say_table(columns, answer["items"], "There are no secrets.")
 

@@ -75,9 +75,9 @@ def cannot_script(command: str, stdin: str | None, shell: str) -> str:
             "the command ends with a backslash, which a script would treat as a line continuation"
         )
     if stdin and not stdin.endswith("\n"):
-        return "the text after % (the command's standard input) does not end with a newline, which an imported script cannot reproduce"
+        return "the text after % is the command's standard input, and it does not end with a newline; an imported job can only pass input that ends with a newline"
     if stdin and shell.rsplit("/", 1)[-1] not in HERE_SHELLS:
-        return f"the text after % cannot be passed to {shell} as standard input"
+        return f"the text after % is the command's standard input, and an imported job cannot pass input when SHELL is {shell}"
     return ""
 
 

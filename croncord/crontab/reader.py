@@ -121,7 +121,7 @@ def _read(
         )
     if settings.lost:
         raise NotImported(
-            f"this line depends on the variable in line {settings.lost}, which could not be imported"
+            f"the variable set in line {settings.lost} could not be imported, and this line may depend on it"
         )
     entry = _entry(line, raw, number, settings, cron, system=system)
     return replace(entry, notes=(*notes, *entry.notes))
@@ -156,7 +156,7 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
     if name in _MAIL:
         settings.mail[name] = value
         return [
-            f"instead of using {name}, CronCord sends email through notification channels and stores the logs of each run"
+            f"CronCord does not use {name} for email: it sends email through notification channels, and it stores the logs of each run"
         ]
     if name in {"LOGNAME", "USER"}:
         return [f"ignored: cron does not let a crontab override {name}"]
@@ -186,7 +186,13 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
     settings.environment[name] = value
     if name == "TZ":
         return ["TZ sets the time zone of the command only, not of the schedule"]
-    return ["cron does not expand $ here, and neither does CronCord"] if "$" in value else []
+    return (
+        [
+            "the $ in this value is kept literally: like cron, CronCord does not expand variables in assignments"
+        ]
+        if "$" in value
+        else []
+    )
 
 
 def _zone(name: str) -> str:
@@ -208,7 +214,9 @@ def _entry(
     notes: list[str] = []
     if line.startswith("-"):
         line = line[1:].lstrip(" \t")
-        notes.append("the leading - is ignored: it only stops cron from logging the start")
+        notes.append(
+            "the - at the start of the line is ignored: it only tells cron not to log that the command started"
+        )
     schedule, rest = _schedule(line, settings.timezone or "UTC", cron, notes)
     user = ""
     if system:
@@ -270,7 +278,7 @@ def _user(word: str, cron: Cron, notes: list[str]) -> str:
         )
     if m["more"]:
         notes.append(
-            f"{m['more']!r} is ignored: runs use the groups and resource limits of the user"
+            f"{m['more']!r} after the username is ignored: runs use the user's own groups and resource limits"
         )
     return m["name"]
 
@@ -303,7 +311,9 @@ def _command(rest: str, cron: Cron, notes: list[str]) -> tuple[str, str | None]:
     if len(rest) > _LONGEST_COMMAND:
         notes.append(f"the command is longer than cron's limit of {_LONGEST_COMMAND} characters")
     if cron.halves_backslashes and "\\\\" in rest:
-        notes.append(f"\\\\ is read as one backslash, as in {cron.name}; cronie would keep both")
+        notes.append(
+            f"a double backslash (\\\\) in the command is imported as one backslash, as in {cron.name}; cronie would keep both backslashes"
+        )
     return command, stdin
 
 

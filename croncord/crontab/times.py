@@ -101,7 +101,9 @@ def _drawn(field: Field, item: str, m: re.Match[str], cron: Cron, notes: list[st
     high = top(field) if m["to"] is None else min(_value(field, m["to"], cron), top(field))
     if low > high:
         raise NotCron(f"{field.name}: the range {item!r} is descending")
-    notes.append(f"{item} becomes H({low}-{high}), a random value that is fixed for each job")
+    notes.append(
+        f"{item} becomes H({low}-{high}): each job gets a random value in that range, and keeps it"
+    )
     return f"H({low}-{high})"
 
 

@@ -66,8 +66,8 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
         await _check_same_cluster(settings, record, clock, secret)
         # No error: a node that was told to go on alone may keep its command line.
         log.warning(
-            "ignoring --join: this node already has its own cluster in %s. To discard that data and join another "
-            "cluster, stop the node, move the directory away and start the node again",
+            "ignoring --join: this node already has its own cluster in the data directory %s. To discard that "
+            "cluster and join another one, stop the node, move the data directory away and start the node again",
             settings.data_dir,
         )
     if secret is None and others:

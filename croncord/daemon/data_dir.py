@@ -74,7 +74,7 @@ def removal_of(name: str) -> str:
     """Return what a node says that was removed."""
     return (
         f"{name} was removed from the cluster. It has deleted its copy of the cluster secret and is shutting down. "
-        "Scripts already running here continue."
+        "Scripts that are already running on this host keep running."
     )
 
 

@@ -47,7 +47,7 @@ class OnlyHere:
         ):
             if lacking := await self._lacking(days, ask):
                 raise Conflict(
-                    f"no other node has a complete copy of the {what} for {min(lacking)}",
+                    f"no other node has a complete copy of the {what} for the day {min(lacking)}",
                     hint="Wait for the other nodes to copy this data, which they do automatically.",
                 )
         if keys := await self._outputs():

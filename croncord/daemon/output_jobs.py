@@ -89,12 +89,12 @@ class OutputParts:
             ),
             gauge(
                 "croncord_output_copies_missing",
-                "Number of finished runs' logs that this node still has to copy from other nodes",
+                "Number of complete run logs that this node still has to copy from other nodes",
                 self._keeper.missing(),
             ),
             gauge(
                 "croncord_output_unconfirmed_bytes",
-                "Bytes logged by this node's running scripts that are not yet on disk on a quorum of nodes",
+                "Log bytes from this node's running scripts that are waiting to be written to disk on a quorum of nodes",
                 self._confirming.unconfirmed_bytes(),
             ),
             gauge(

@@ -271,9 +271,9 @@ def _say_done(
     )
     say_backup(header, reader)
     say(
-        f"Marked {plural(done['lost'], 'running run')} as lost and closed "
-        f"{plural(done['not_launched'], 'queued run')}. Skipped {plural(done['skipped'], 'scheduled run')} between "
-        "the backup and now."
+        f"Marked {plural(done['lost'], 'running run')} as lost and "
+        f"{plural(done['not_launched'], 'queued run')} as skipped. Also skipped "
+        f"{plural(done['skipped'], 'run')} scheduled between the backup and now."
     )
     others = [peer.name for peer in settings.peers if peer.name != settings.name]
     join = ", ".join(others) if others else "the other nodes (see `croncord cluster join-token`)"

@@ -203,8 +203,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add(
         service_unit.OPTION,
         action="store_true",
-        help="print a systemd unit that runs this command line in the current directory as the current user, then "
-        "exit",
+        help="print a systemd unit and exit; the unit runs this command line as the current user, in the "
+        "current directory",
     )
 
 

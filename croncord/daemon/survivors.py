@@ -46,8 +46,8 @@ def check_majority_is_lost(own: str, voters: frozenset[str], alive: Mapping[str,
     majority = len(voters) // 2 + 1
     if len(there) + 1 >= majority:
         raise Conflict(
-            f"quorum is not lost: {_list(there)}. Together with {own}, that is a majority of the {len(voters)} "
-            "voters, so nothing was changed",
+            f"quorum is not lost: {_list(there)}, so starting {own} brings up a majority of the {len(voters)} "
+            "voters; nothing was changed",
             hint=f"Start {own} normally. If one of the responding nodes has unusable data, stop that node first.",
         )
 

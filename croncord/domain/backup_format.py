@@ -165,8 +165,8 @@ class BackupReader:
         """Return how it ended, once everything was fed. Raises StoreError when it is cut short."""
         if self.end is None:
             raise self._refused(
-                f"is truncated: it stops after {self._position + len(self._buffer)} bytes, "
-                f"{self.frames} frames, with no end marker",
+                f"is truncated: it stops after {self._position + len(self._buffer)} bytes "
+                f"({self.frames} data blocks), and the end marker is missing",
                 "Take the backup again, or use another one.",
             )
         return self.end
@@ -179,13 +179,13 @@ class BackupReader:
             return None
         number, items, length = _HEAD.unpack_from(self._buffer)
         if number >= len(KINDS) or length > BODY_BYTES_MAX + 1024:
-            raise self._damaged(f"no frame begins at byte {self._position}")
+            raise self._damaged(f"there is no valid data block at byte {self._position}")
         if len(self._buffer) < whole + length:
             return None
         packed = bytes(self._buffer[whole : whole + length])
         (crc,) = _CRC.unpack_from(self._buffer, _HEAD.size)
         if crc != zlib.crc32(packed, zlib.crc32(self._buffer[: _HEAD.size])):
-            raise self._damaged(f"the checksum of the frame at byte {self._position} is wrong")
+            raise self._damaged(f"the data block at byte {self._position} has a wrong checksum")
         frame = Frame(KINDS[number], items, self._inflated(packed))
         self._check_order(number)
         if frame.kind == "end":
@@ -207,14 +207,16 @@ class BackupReader:
         try:
             body = inflater.decompress(packed, BODY_BYTES_MAX)
         except zlib.error as error:
-            raise self._damaged(f"the frame at byte {self._position}: {error}") from None
+            raise self._damaged(
+                f"cannot decompress the data block at byte {self._position}: {error}"
+            ) from None
         if not inflater.eof:
-            raise self._damaged(f"the frame at byte {self._position} is too large")
+            raise self._damaged(f"the data block at byte {self._position} is too large")
         return body
 
     def _check_order(self, number: int) -> None:
         if number < self._kind or (number == 0) != (self.frames == 0):
-            raise self._damaged(f"the frame at byte {self._position} is out of order")
+            raise self._damaged(f"the data block at byte {self._position} is out of order")
         self._kind = number
 
     def _read_header(self, body: bytes) -> None:
@@ -234,7 +236,7 @@ class BackupReader:
         except msgspec.MsgspecError as error:
             raise self._damaged(f"invalid end marker: {error}") from None
         if end.sha256 != self._digest.digest() or end.frames != self.frames:
-            raise self._damaged("the SHA-256 checksum does not match, or frames are missing")
+            raise self._damaged("the SHA-256 checksum does not match, or data blocks are missing")
         self.end = end
 
     def _newer(self, found: int, version: str) -> StoreError:

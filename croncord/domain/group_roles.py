@@ -47,7 +47,8 @@ def parse_group_role(text: str) -> GroupRole:
         raise ConfigError(
             f"oidc_group: {text!r} is not GROUP=ROLE or GROUP=ROLE:TAG,TAG",
             hint="For example: `ops=admin`, `web=operator:shop,blog` or `web=operator:shop; as deploy; "
-            "on team=web`. The admin role takes no tags. Only the operator role takes `as` and `on`.",
+            "on team=web`. The admin role takes no tags. Only the operator role takes `as` (the Unix user that "
+            "jobs must run as) and `on` (the label that their nodes must have).",
         )
     return GroupRole(found["group"], cast("Role", found["role"]), tags, run_as, run_on)
 

@@ -250,7 +250,7 @@ def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
         )
     tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
     if voters % 2 == 0:
-        told = f"{tolerate}, the same as {_count(voters - 1, 'voter')}"
+        told = f"{tolerate}, which is no more than {_count(voters - 1, 'voter')} would tolerate"
         return HealthCheck(
             "spare",
             "warning",
@@ -258,7 +258,9 @@ def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
             "Add or remove a node to get an odd number of voters (voting nodes).",
         )
     if not spare_now(cluster):
-        told = f"{tolerate}, and one more failure would stop the cluster"
+        told = (
+            f"{tolerate}; that limit has been reached, so one more failure would stop the cluster"
+        )
         advice = "Restart or replace the unavailable nodes before another one fails."
         return HealthCheck("spare", "warning", told, advice)
     return HealthCheck("spare", "ok", tolerate)

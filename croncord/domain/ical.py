@@ -47,10 +47,8 @@ _COUNTING = frozenset(
         "RECURRENCE-ID",
     }
 )
-_TOO_MANY = (
-    f"this event takes the calendar over the limit of {PERIODS_MAX:,} periods within five years"
-)
-_ENDLESS = "the recurrence rule of this event takes too long to evaluate: it matches far too often, or never"
+_TOO_MANY = f"with this event, the calendar exceeds the limit of {PERIODS_MAX:,} periods (event occurrences) in five years"
+_ENDLESS = "the recurrence rule of this event takes too long to evaluate: the event either repeats far too often or never occurs"
 _UNREADABLE = (ValueError, TypeError, KeyError, AttributeError, IndexError, OverflowError)
 """What the libraries raise for what they cannot read, or work out."""
 _Value = date | timedelta | tuple[datetime, datetime | timedelta]

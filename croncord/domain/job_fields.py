@@ -121,7 +121,7 @@ FIELDS: Final = (
     ),
     JobField(
         "after_mode", "Wait for", "--after-mode", "",
-        "'any' runs the job after each upstream job; 'all' runs it once, after all upstream jobs",
+        "'any' runs the job each time an upstream job finishes; 'all' runs it once, when all of them have finished",
         "when", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
         (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
     ),
@@ -178,7 +178,7 @@ FIELDS: Final = (
     ),
     JobField(
         "misfire.window_seconds", "Catch up within", "--misfire-window", "DURATION",
-        "catch up on a missed run only if it is late by no more than this duration",
+        "do not catch up on runs that are late by more than this duration",
         "trouble", "A run that is late by more than this duration does not start and is recorded as missed.",
     ),
     JobField(
@@ -246,7 +246,7 @@ FIELDS: Final = (
     JobField(
         "limits.memory_bytes", "Memory limit, bytes", "--memory-bytes", "N",
         "kill a run that uses more than N bytes of memory",
-        "limits", "Total for all processes of a run. A run that uses more is killed. Leave empty for no limit.",
+        "limits", "A run is killed if its processes together use more memory than this. Leave empty for no limit.",
     ),
     JobField(
         "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core", "limits",
@@ -289,7 +289,8 @@ FIELDS: Final = (
     ),
     JobField(
         "retention.runs", "Runs to keep", "--keep-runs", "N", "retention: keep only the newest N runs", "limits",
-        "Older runs are deleted. Skipped and missed runs are counted separately. Default: 1,000.",
+        "Older runs are deleted. The limit applies separately to runs that started and to skipped or missed runs. "
+        "Default: 1,000.",
     ),
     JobField(
         "retention.failures", "Failed runs to keep", "--keep-failures", "N",

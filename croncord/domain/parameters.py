@@ -137,7 +137,10 @@ def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[F
             yield FieldError(field, "is declared twice")
             continue
         if parameter.name.startswith("CRONCORD_"):
-            yield FieldError(field, "names beginning with CRONCORD_ are set by CronCord")
+            yield FieldError(
+                field,
+                "must not begin with CRONCORD_: variables with that prefix are set by CronCord",
+            )
         for other in ("environment", "secrets"):
             if parameter.name in getattr(spec, other):
                 yield FieldError(field, f"is also defined in `{other}`; remove one of the two")

@@ -95,9 +95,9 @@ def wrong_public_url(url: str) -> str:
         or any(part in {".", ".."} for part in path.split("/"))
         or set(path) & set("\"'<>")
     ):
-        return "has a path that browsers would rewrite"
+        return "has a path that browsers would rewrite; remove any `//`, `.` or `..` segments, quotes and angle brackets"
     if path and path.split("/")[1] in OWN_PATHS:
-        return f"has a path that CronCord uses itself: /{path.split('/')[1]}"
+        return f"must not use the path /{path.split('/')[1]}, which is reserved by CronCord"
     return ""
 
 

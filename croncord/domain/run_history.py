@@ -313,7 +313,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.LIMIT_UNSUPPORTED: _plain(
             "no matching node can use cgroups, which limits.cpu_percent requires"
         ),
-        Reason.REQUESTED: _plain("a user requested this"),
+        Reason.REQUESTED: _plain("a user asked to stop it"),
         Reason.TIMEOUT: lambda spec: (
             "it exceeded its timeout"
             if spec is None or spec.timeout_seconds is None

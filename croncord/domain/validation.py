@@ -127,7 +127,7 @@ def _check_size(fields: Mapping[str, Any]) -> None:
             if isinstance(item, dict | list | tuple):
                 left -= len(item)
                 if left < 0:
-                    message = f"is too large: a job may have at most {ENTRIES_MAX} entries in total"
+                    message = f"is too large: a job may have at most {ENTRIES_MAX} list items and keys in total"
                     raise Invalid([FieldError(str(name)[:64], message)])
                 pending += item.values() if isinstance(item, dict) else item
 
@@ -164,7 +164,8 @@ def environment_errors(environment: object, field: str = "environment") -> Itera
         total += size
         if name.startswith("CRONCORD_"):
             yield FieldError(
-                f"{field}.{name}", "names beginning with CRONCORD_ are set by CronCord"
+                f"{field}.{name}",
+                "must not begin with CRONCORD_: variables with that prefix are set by CronCord",
             )
         elif "\0" in value:
             yield FieldError(f"{field}.{name}", "must not contain NUL characters")
@@ -305,7 +306,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     if retries.max_delay_seconds < retries.delay_seconds:
         yield FieldError(
             "retries.max_delay_seconds",
-            f"{retries.max_delay_seconds} is less than delay_seconds {retries.delay_seconds}",
+            f"{retries.max_delay_seconds} is less than retries.delay_seconds ({retries.delay_seconds}), the delay before the first retry",
         )
 
 

@@ -61,7 +61,7 @@ def read_cronicle(data: bytes, *, name: str, timezone: str) -> list[Found]:
             Found(
                 f"{export.missing} more",
                 refusal=f"{name} contains only {len(export.events)} of {len(export.events) + export.missing} "
-                "events. Export again; if you use get_schedule, add ?limit=100000",
+                "events. Export again; if you use Cronicle's get_schedule API, add ?limit=100000 to its URL",
             )
         )
     return found
@@ -122,15 +122,16 @@ def _switch_off(event: Record, export: Export, found: Found) -> None:
         found.remarks.append("the event is disabled, so the job is created paused")
     elif not enabled and found.times:
         found.remarks.append(
-            "the event is disabled and only other events start it, so the job has no schedule"
+            "the event is disabled but other events can still start it, so the job has no schedule"
         )
         found.times, fields["schedule"] = None, ["@manual"]
         for name in ("start_at", "end_at"):
             fields.pop(name, None)
     if not {"categories", "plugins"} <= export.lists.keys():
         found.remarks.append(
-            "this file lacks the event's user, working directory and variables, and does not show whether "
-            "its category or plugin is disabled; use the output of `control.sh export` to import these settings"
+            "this file lacks the event's user, working directory and variables. It also does not show whether the "
+            "event's category or plugin is disabled. To get these settings, import the output of Cronicle's "
+            "`control.sh export` instead"
         )
 
 
@@ -239,14 +240,15 @@ def _take_target(event: Record, fields: dict[str, Any], found: Found, export: Ex
         title = str(group.get("title") or wanted)
         target["labels"] = {"group": title}
         found.remarks.append(
-            f"the job runs on nodes with the label group={title}; add this label (serve --label) to the "
-            f"hosts of server group {wanted}, whose names match {group.get('regexp') or '.+'}"
+            f"the job runs on nodes with the label group={title}; use `croncord serve --label` to add this "
+            f"label to each host in the Cronicle server group {wanted} (host names that match "
+            f"{group.get('regexp') or '.+'})"
         )
     elif wanted.endswith("grp") or ("server_groups" not in export.lists and _ID.fullmatch(wanted)):
         target["labels"] = {"group": wanted}
         found.remarks.append(
-            f"the job runs on nodes with the label group={wanted}; add this label (serve --label) to the "
-            f"hosts of the Cronicle target {wanted}, which may be a server group or a single server"
+            f"the job runs on nodes with the label group={wanted}; use `croncord serve --label` to add this "
+            f"label to each host of the Cronicle target {wanted}, which may be a server group or a single server"
         )
     else:
         target["nodes"] = [wanted]
@@ -275,7 +277,7 @@ def _take_concurrency(event: Record, fields: dict[str, Any], found: Found) -> No
         fields["locks"] = [_lock(fields["name"], event, most)]
         if not queues:
             found.remarks.append(
-                f"concurrency is limited to {most}; additional runs are queued instead of dropped"
+                f"at most {most} runs execute at once; CronCord queues additional runs, whereas Cronicle dropped them"
             )
     elif not queues:
         fields["overlap"] = "skip"
@@ -283,7 +285,9 @@ def _take_concurrency(event: Record, fields: dict[str, Any], found: Found) -> No
         length = 0 if catches_up else whole(event, "queue_max")
         fields["overlap"] = "queue_one" if length == 1 else "queue_all"
         if length not in (0, 1, _QUEUE_OURS):
-            found.remarks.append(f"the queue limit is {_QUEUE_OURS} runs instead of {length}")
+            found.remarks.append(
+                f"CronCord queues up to {_QUEUE_OURS} runs instead of {length}, the event's limit in Cronicle"
+            )
     if catches_up:
         fields["misfire"] = {"policy": "run_all", "window_seconds": SECONDS_MAX}
         fields["delivery"] = "at_least_once"
@@ -299,7 +303,7 @@ def _take_category(event: Record, fields: dict[str, Any], found: Found, category
         fields.setdefault("locks", []).append(_lock(f"category-{title}", category, most))
         found.remarks.append(
             f"concurrency in the category {title} is limited to {most}; "
-            "additional runs are queued instead of dropped"
+            "CronCord queues additional runs, whereas Cronicle dropped them"
         )
 
 
@@ -358,7 +362,7 @@ def _chain(export: Export, found: Sequence[Found]) -> None:
             other = by_id.get(str(event[name]))
             if other is None or other.refusal:
                 own.remarks.append(
-                    f"{name} is dropped because the event {event[name]} is not imported"
+                    f"the `{name}` setting is dropped because its target, the event {event[name]}, is not imported"
                 )
             elif own.refusal:
                 other.remarks.append(
@@ -366,7 +370,7 @@ def _chain(export: Export, found: Sequence[Found]) -> None:
                 )
             elif _leads_to(own.fields["name"], other.fields["name"], following):
                 own.remarks.append(
-                    f"{name} is dropped because chaining to {other.label} would create a cycle"
+                    f"the `{name}` setting is dropped because chaining to {other.label} would create a cycle"
                 )
             else:
                 following.setdefault(own.fields["name"], set()).add(other.fields["name"])

@@ -21,7 +21,7 @@ from croncord.importing.crontab_origin import (
 from croncord.importing.plan import plan
 
 _ALL_GONE: Final = (
-    "the job's whole crontab is empty or missing, as is usual after a migration; "
+    "the crontab that the job was imported from is empty or missing, as is usual after a migration; "
     "delete the job if you no longer need it"
 )
 
@@ -108,13 +108,19 @@ def _stale(job: Known, crontab: Crontab, lines: Collection[ImportedLine]) -> Sta
     ]
     doubt = ""
     if not job.remembers:
-        doubt = "this crontab has no line for the job; delete the job unless it was imported from another host's crontab"
+        doubt = (
+            "this crontab has no line for the job, but the job may come from another host's crontab; "
+            "if it does not, delete the job"
+        )
     elif crontab.place == UNNAMED:
         doubt = (
-            "this crontab has no line for the job, but the crontab's owner is unknown (use --user)"
+            "this crontab has no line for the job, but the job may come from another user's crontab; "
+            "specify the owner of this crontab with --user"
         )
     elif refused:
-        doubt = f"the job may belong to line {refused[0]}, which was rejected"
+        doubt = (
+            f"the job may come from line {refused[0]} of this crontab, which could not be imported"
+        )
     elif all(item.is_setting for item in lines):
         doubt = _ALL_GONE
     return Stale(job.name, job.job["version"], doubt)

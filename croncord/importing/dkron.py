@@ -242,8 +242,8 @@ def _take_schedule(
         found.remarks.append(kept.remark)
     if by_server and own_zone != timezone and isinstance(kept.times, WallTimes):
         found.remarks.append(
-            f"Dkron runs {schedule} in the server's time zone and ignores the job's time zone {own_zone}; "
-            f"the imported job uses {timezone} (--tz)"
+            f"for the schedule {schedule}, Dkron ignores the job's time zone {own_zone} and uses its server's time zone; "
+            f"the imported job uses {timezone} (set by --tz)"
         )
     fields |= {"schedule": [kept.expression], "timezone": kept.timezone, "dst": "every"}
     start, end = _instant(job, "starts_at"), _instant(job, "expires_at")

@@ -170,5 +170,7 @@ def _key_of(cursor: str) -> bytes:
     except ValueError:
         key = b""
     if len(key) != _KEY_BYTES:
-        raise Invalid([FieldError("cursor", "is not a cursor returned by this list")])
+        raise Invalid(
+            [FieldError("cursor", "must be a cursor from a previous page of the audit log")]
+        )
     return key

@@ -102,7 +102,8 @@ class Disk:
                 "Run the version of CronCord that wrote this directory, or move the directory away."
             )
             raise StoreError(
-                f"{root} has format {found.decode()}, expected {FORMAT.decode()}", hint=hint
+                f"{root} has format {found.decode()}, but this version of CronCord supports format {FORMAT.decode()}",
+                hint=hint,
             )
 
     def _move_unsealed(self) -> None:

@@ -312,7 +312,11 @@ class LocalLogs(HeldLogs):
             async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
                 await self._writer.flush()
         except (TimeoutError, StoreError):
-            _log.error("%s: complete, but not yet written to disk: %s", what, self.failure)
+            _log.error(
+                "finished receiving %s, but could not write the data to disk yet: %s",
+                what,
+                self.failure,
+            )
 
     def keep_up(self, key: LogKey) -> None:
         """Count this copy as current: it receives what its source has as it comes."""

@@ -100,7 +100,7 @@ class OutputCloser:
         if not info.complete:
             info = msgspec.structs.replace(info, recovered="quorum" if is_quorum else "partial")
         _log.info(
-            "closed the log of lost run %s (attempt %d, %d bytes); %d of the %d nodes that store a copy responded",
+            "run %s was lost, so its log was closed (attempt %d, %d bytes); %d of the %d nodes that store a copy of the log responded",
             key.run_id,
             key.attempt,
             info.bytes,

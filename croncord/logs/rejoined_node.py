@@ -59,7 +59,8 @@ class Returning:
             except CronCordError as error:
                 # What is not settled now is by the next round.
                 _log.info(
-                    "could not yet sync this node's logs of lost runs with the cluster: %s", error
+                    "could not sync the logs of lost runs between this node and the cluster, will retry: %s",
+                    error,
                 )
 
     async def settle(self) -> None:
@@ -96,7 +97,7 @@ class Returning:
 
     async def _propose(self, key: LogKey, agreed: LogInfo, own: LogInfo) -> None:
         _log.info(
-            "this node has %d bytes of logs for run %s that the cluster lacks; offering them to the cluster",
+            "this node has %d more bytes of logs for run %s than the cluster; asking the cluster to use this node's copy",
             own.bytes - agreed.bytes,
             key.run_id,
         )

@@ -119,7 +119,7 @@ class Capture:
             return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
         return (
             f"log limit reached: the first {self._head_bytes} bytes are stored. The last {self._tail_bytes} "
-            "bytes will appear here when the run finishes. Until then, only samples of the log are shown"
+            "bytes will appear here when the run finishes. Until then, only excerpts of new log lines are shown"
         )
 
     def _tail_frames(self) -> Iterator[bytes]:

@@ -180,7 +180,7 @@ def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
     lacking = ""
     for controller in _CONTROLLERS:
         if controller not in offered:
-            lacking = f"the cgroup {base} lacks a required controller"
+            lacking = f"the cgroup {base} lacks the required {controller} controller"
             continue
         try:
             _enable(controller, base)

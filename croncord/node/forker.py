@@ -190,7 +190,8 @@ class Forker:
             for wish in self._unanswered():
                 wish.ready.set_exception(Declined(_KEEPS_DYING))
             log.warning(
-                "%s keeps crashing; using the Python shim to supervise all runs", self._command[0]
+                "%s keeps crashing; using the Python shim (run supervisor) for all runs",
+                self._command[0],
             )
             return
         log.warning("the process that starts scripts exited; restarting it")

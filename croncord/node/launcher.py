@@ -66,19 +66,19 @@ class Launcher:
         await self._forker.start()
         if not PROGRAM.exists():
             log.info(
-                "using the Python shim to supervise runs: the compiled shim was not built for this platform"
+                "using the Python shim (run supervisor) because the compiled shim was not built for this platform"
             )
             return
         try:
             await self._start_compiled()
         except (OSError, ImportError) as error:
             log.warning(
-                "using the Python shim to supervise runs: the compiled shim cannot be used: %s",
+                "using the Python shim (run supervisor) because the compiled shim cannot be used: %s",
                 error,
             )
         else:
             log.info(
-                "using the compiled shim to supervise runs; jobs with secrets or limits use the Python shim"
+                "using the compiled shim (run supervisor); jobs with secrets or limits use the Python shim instead"
             )
 
     async def _start_compiled(self) -> None:

@@ -190,7 +190,9 @@ class _Packer:
         if self._uid not in (None, about.st_uid):
             raise _LeftOut("owned by another user")
         if self.bytes + about.st_size > self._bytes_max:
-            raise _LeftOut(f"exceeds limits.files_bytes of {self._bytes_max} bytes")
+            raise _LeftOut(
+                f"total artifact size would exceed {self._bytes_max} bytes (limits.files_bytes)"
+            )
         digest, size = hashlib.sha256(), 0
         # What is written to it from now on does not count.
         while piece := os.read(source, min(_STORED_AT_ONCE, about.st_size - size)):

@@ -314,8 +314,9 @@ def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest)
     if place is None:
         closed = (str(path) for path in (runs, *runs.parents) if not _lets_pass(path))
         raise StartRefused(
-            f"the user {account.name} cannot access the data directory, and no writable temporary directory has "
-            f"space for the script; free up space in /tmp, or run: chmod o+x {shlex.join(closed)}"
+            f"cannot store the script where the user {account.name} can read it: the user cannot access the data directory, "
+            "and no writable temporary directory has free space; "
+            f"free up space in /tmp, or run: chmod o+x {shlex.join(closed)}"
         )
     prefix = f"croncord-{posixpath.basename(directory)}-"
     outside = partial(tempfile.mkdtemp, prefix=prefix, dir=place)

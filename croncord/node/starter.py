@@ -81,9 +81,7 @@ def given_secrets(run: Run, vault: Vault | None) -> dict[str, str]:
             assert vault is not None, "nothing was sealed without one"
             found[given.name] = vault.open(PARAMETER_SEAL + given.name, given.sealed)
         except StoreError as error:
-            message = (
-                f"the secret parameter {given.name} was encrypted with a different cluster secret"
-            )
+            message = f"cannot decrypt the secret parameter {given.name}: it was encrypted with a cluster secret other than this node's"
             raise StoreError(message, hint="Start the job again and re-enter the value.") from error
     return found
 
@@ -176,7 +174,8 @@ class Starter:
             raise _NotStarted("the job definition no longer exists")
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
             detail = (
-                "the node accepted the run but did not start it by the latest allowed start time"
+                "the node accepted the run but did not start it by the latest allowed start time "
+                "(see misfire.window_seconds)"
             )
             return self._ended(key, RunState.LOST, Reason.NODE_RESTARTED, detail)
         before = (self._row(run_id) for run_id in run.joined or (run.upstream,) if run_id)

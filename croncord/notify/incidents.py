@@ -9,7 +9,7 @@ from croncord.notify.webhook import Answer, Receipt, post_json
 
 _ENDS: Final = frozenset({"recovery", "success", "quorum", "test"})
 _PRESSING: Final = frozenset({"failure", "lost", "no_quorum"})
-_NOT_CALLED: Final = "no incident is opened for an unusual run"
+_NOT_CALLED: Final = "not sent: notifications about unusual runs do not open incidents"
 
 
 async def pagerduty(to: Address, told: Told) -> Receipt:

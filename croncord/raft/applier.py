@@ -127,7 +127,7 @@ class Applier:
             future.set_exception(
                 OutcomeUnknown(
                     "The change was already applied, but its result has expired and cannot be returned",
-                    hint="Check the current state before you retry with a different idempotency key.",
+                    hint="Check the current state. If you still need to repeat the request, use a different idempotency key.",
                 )
             )
         else:
@@ -181,9 +181,9 @@ class Applier:
         if mine != expected:
             raise Unappliable(
                 f"This node's replicated state differs from the leader's at Raft entry {index}",
-                hint="This is a bug in CronCord or a memory fault. Move this node's data directory away, keep it "
-                "for a bug report, and start the node again to copy the leader's state. If every follower has "
-                "stopped with this error, it is the leader's state that is wrong.",
+                hint="This is a bug in CronCord or a memory fault. If every follower has stopped with this error, "
+                "the leader's state is wrong. Otherwise, move this node's data directory away and keep it for a "
+                "bug report. Then start the node again to copy the leader's state.",
             )
 
     async def reach(self, index: int) -> None:

@@ -183,7 +183,7 @@ class LmdbJournal(EntryLog):
     def _open_tail(self, *, must_exist: bool) -> Tail:
         path = self._directory / "tail"
         if must_exist and not path.exists():
-            raise self._damaged("the tail file is missing")
+            raise self._damaged("the file 'tail', which holds the newest entries, is missing")
         try:
             tail = Tail(path)
         except OSError as error:
@@ -200,7 +200,9 @@ class LmdbJournal(EntryLog):
                 for item in writes:
                     self._replay_write(item)
         except (DamagedTail, msgspec.MsgspecError) as error:
-            raise self._damaged(f"{error} in the tail file") from error
+            raise self._damaged(
+                f"{error} in the file 'tail', which holds the newest entries"
+            ) from error
 
     def _replay_write(self, item: Sequence[Any]) -> None:
         if len(item) == 3:
@@ -280,7 +282,7 @@ class LmdbJournal(EntryLog):
         except OSError as error:
             # What a failed flush has left in the file is not known: its records are made void.
             _log.warning(
-                "cannot append to the Raft journal's tail file; writing to the journal's main database instead: %s",
+                "cannot append new Raft journal entries to the file 'tail'; writing them to the journal's main database instead: %s",
                 error,
             )
             fits = False

@@ -87,8 +87,8 @@ def _check_voter(name: str, voters: Mapping[str, str]) -> None:
     if name not in voters:
         raise ConfigError(
             f"according to this data directory, {name} is not a voter (voting node) of the cluster",
-            hint=f"The voters are {', '.join(sorted(voters)) or 'unknown'}. Choose the voter with the longest Raft "
-            "journal.",
+            hint=f"The voters are {', '.join(sorted(voters)) or 'unknown'}. Run this command on the voter with "
+            "the newest Raft entry.",
         )
 
 

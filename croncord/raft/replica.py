@@ -90,7 +90,7 @@ class RaftReplica:
         if not members:
             raise ConfigError(
                 "Cannot create or join a cluster: the list of Raft members is empty",
-                hint="To create a cluster, list every initial member with its address. To join one, list one of its nodes.",
+                hint="To create a cluster, list every initial member with its address. To join an existing cluster, list any node of that cluster.",
             )
         exposed = [a for a in (listen, *members.values()) if not is_loopback(a)]
         if secret is None and exposed:

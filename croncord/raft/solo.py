@@ -107,7 +107,7 @@ class SoloReplica:
     def _not_alone(self, members: set[str]) -> StoreError:
         return StoreError(
             f"This data directory belongs to a cluster with the members {', '.join(sorted(members))}",
-            hint="Start this node with its Raft address and the cluster's members.",
+            hint="When you start this node, specify its Raft address and the list of cluster members.",
         )
 
     async def stop(self) -> None:

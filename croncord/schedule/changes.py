@@ -45,7 +45,7 @@ class ClockChange(NamedTuple):
             return f"these {count} runs are skipped" if count > 1 else "that run is skipped"
         at = _clock(self.instant.astimezone(self.zone.info).replace(tzinfo=None))
         if count > 1:
-            return f"one run at {at} replaces these {count}"
+            return f"one run at {at} replaces these {count} runs"
         return f"that run starts at {at}"
 
     def _repeat_outcome(self, count: int) -> str:

@@ -25,7 +25,7 @@ def check_schedule(expr: str, tz: str, dst: str = "cron", *, after: datetime = L
     if schedule.table.next_day(to_seconds(after) // 86400) is None:
         raise ScheduleError(f"never runs: {_missing_date(rule)}")
     raise ScheduleError(
-        f"never runs: its times always fall into the hour that clocks in {tz} skip",
+        f"never runs: every scheduled time is in the hour that is skipped when daylight saving time starts in {tz}",
         hint="Choose another hour, or set the daylight saving policy (`dst`) to `once`.",
     )
 
@@ -36,4 +36,6 @@ def _missing_date(rule: DayRule) -> str:
     if rule.days and not rule.nearest and all(first > LONGEST[m - 1] for m in months):
         dates = [f"{first} {MONTH_NAMES[m - 1]}" for m in months]
         return f"{' and '.join(dates)} {'does' if len(dates) == 1 else 'do'} not exist"
-    return "no date in 40 years matches both its day of month and its weekday"
+    return (
+        "no date in a 40-year period matches both the day-of-month field and the day-of-week field"
+    )

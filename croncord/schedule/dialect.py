@@ -67,7 +67,7 @@ def canonical_cron(text: str, hash_key: str) -> str:
     columns = text.lower().split()
     if len(columns) > 5 and (command := _command(text)):
         raise ScheduleError(
-            f"{command!r} is not part of a schedule; put the command of a crontab line in the script"
+            f"{command!r} is not part of a schedule; put the command in the job's script instead"
         )
     if len(columns) not in {5, 6}:
         raise ScheduleError(_count(len(columns)), hint=_COUNT_HINT)
@@ -142,7 +142,7 @@ def _item(field: Field, item: str, hash_key: str) -> str:
     step = _step(field, step_text)
     if first == "*":
         if last is not None:
-            raise _wrong(field, f"{item!r}: * already means the whole range")
+            raise _wrong(field, f"{item!r}: * cannot start a range; write * alone, or a range a-b")
         return "*" if step == 1 else f"*/{step}"
     low = _number(field, first)
     if last is not None:
@@ -231,7 +231,7 @@ def _special_day(item: str) -> str | None:
 
 def _special_weekday(item: str) -> str | None:
     if item == "l":
-        raise _wrong(WEEKDAY, "L needs a day, as in 5L for the last Friday of the month")
+        raise _wrong(WEEKDAY, "L must follow a weekday, as in 5L for the last Friday of the month")
     if m := _NTH.fullmatch(item):
         day = _number(WEEKDAY, m[1]) % 7
         if m[2] == "l":
@@ -250,9 +250,12 @@ def _special_weekday(item: str) -> str | None:
 _SHAPES = (
     (
         re.compile(r"r(\(.*\))?(/\d+)?"),
-        "R (random) is not supported, because all nodes must compute the same times; use H",
+        "R (random) is not supported, because all nodes must compute the same times; use H, which picks a fixed value for each job",
     ),
-    (re.compile(r".*~.*"), "random ranges are not allowed; use H, as in H(6-15)"),
+    (
+        re.compile(r".*~.*"),
+        "random ranges (~) are not allowed; to pick a fixed value for each job, use H, as in H(6-15)",
+    ),
     (re.compile(r"-.*"), "negative numbers are not allowed"),
     (re.compile(r"h.*"), "H must be written as H, H/n, H(a-b) or H(a-b)/n"),
     (re.compile(r".*\?.*"), "? must be the only value in the day of month or weekday field"),

@@ -27,7 +27,7 @@ def explain(expr: str, hash_key: str = "") -> str:
     text = normalise(expr, hash_key)
     word, _, rest = text.partition(" ")
     if word == "@every":
-        return f"{every(int(rest[:-1]))}, counted from the job's start"
+        return f"{every(int(rest[:-1]))}, counted from when the schedule was set"
     if word == "@at":
         moment = datetime.fromisoformat(rest)
         zone = "UTC" if moment.tzinfo else "local time"

@@ -84,12 +84,12 @@ def _day_notes(rule: DayRule, columns: dict[Field, str]) -> Iterator[str]:
         return
     short = [m for m in range(1, 13) if rule.months >> m & 1 and LONGEST[m - 1] < shortest]
     if rule.months == 1 << 2:
-        yield "Runs only on 29 February, that is in leap years."
+        yield "Runs only in leap years, on 29 February."
     elif short:
         nth = f"{shortest}{'st' if shortest == 31 else 'th'}"
         yield f"Months without a {nth} are skipped; use L to run on the last day of every month."
     elif shortest == 29 and rule.months >> 2 & 1:
-        yield "In February it runs in leap years only; use L to run on the last day of every month."
+        yield "February is skipped except in leap years; use L to run on the last day of every month."
 
 
 def _step_notes(field: Field, column: str) -> Iterator[str]:

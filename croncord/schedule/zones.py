@@ -100,7 +100,7 @@ def _fixed(sign: str, hours: int) -> str:
     name = f"Etc/GMT{'-' if sign == '+' else '+'}{hours}"
     if name not in _known():
         return "; use a name such as Europe/Berlin"
-    return f"; UTC{sign}{hours} is called {name}; for daylight saving time, use a name such as Europe/Berlin"
+    return f"; for a fixed UTC{sign}{hours} offset, use {name}; to follow daylight saving time, use a name such as Europe/Berlin"
 
 
 def _closest(name: str) -> list[str]:

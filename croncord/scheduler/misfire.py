@@ -42,7 +42,7 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
             since, until = self.passed_over
             if tick > since:
                 told = f"from {since:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC"
-                return Reason.LATE, f"the clock jumped past the scheduled time, {told}"
+                return Reason.LATE, f"the clock jumped {told}, past the scheduled time"
             if led_since is not None:
                 led_since -= until - since  # by the time that counted then
         unled = led_since is not None and tick < led_since

@@ -144,7 +144,7 @@ class _Ticking:
         launched = caught_up(job.spec.misfire, self._lateness, opened, newer)
         decisions = [made for tick in batch for made in self._decide_tick(tick, launched)]
         if first != due:
-            told = f"earlier missed runs, from {due:%Y-%m-%d %H:%M:%S} UTC on, were not recorded"
+            told = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
             detail = "; ".join(filter(None, (decisions[0].detail, told)))
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
         return JobDecisions(

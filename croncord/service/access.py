@@ -306,7 +306,8 @@ class AccessService:
         link = self._state_client.state.links.get(sha256(secret))
         if link is None or link.expires_at <= self._state_client.now():
             raise NotFound(
-                "this link has expired or was already used", hint="Create a new link on the node."
+                "this link has expired or was already used",
+                hint="Create a new link. For a setup link, run `croncord setup-link` on a node.",
             )
         return link.purpose
 
@@ -356,7 +357,7 @@ class AccessService:
         if self.link_purpose(secret) != purpose:
             raise NotFound(
                 "this is the wrong kind of link: setup links and sign-in links are not interchangeable",
-                hint="Create a new link on the node.",
+                hint="Create a new link. For a setup link, run `croncord setup-link` on a node.",
             )
         await self._state_client.propose(
             lambda at: UseLink(at=at, by=f"link:{purpose}", sha256=sha256(secret))

@@ -63,7 +63,7 @@ class BackfillService:
                 FieldError("until", "must not be in the future; future runs start on schedule")
             )
         if since >= until:
-            errors.append(FieldError("since", "must be before until"))
+            errors.append(FieldError("since", "must be earlier than `until`"))
         if not 1 <= max_parallel <= PARALLEL_MAX:
             message = f"must be an integer from 1 to {PARALLEL_MAX}"
             errors.append(FieldError("max_parallel", message))

@@ -346,7 +346,7 @@ class ClusterService:
         if own is not None and (own.behind_seconds or 0.0) > LAG_WARNING_SECONDS:
             return f"replication is {own.behind_seconds:.0f} s behind"
         if not status.is_settled:
-            lost = "was rolled back" if status.rolled_back else "was empty"
+            lost = "was rolled back" if status.rolled_back else "was empty at startup"
             return f"this node's data directory {lost}, so the node cannot vote in the cluster yet"
         if own is None or not self._state_client.state.cluster_id:
             return "this node has not finished joining the cluster"

@@ -159,7 +159,7 @@ class FlowService:
         run = self._runs.row(agreed, caller, run_id, "run")
         job = agreed.jobs.get(run.job_id)
         if job is None:
-            raise NotFound(f"job {run.job!r} was deleted", hint="Create the job again first.")
+            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
         if run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."

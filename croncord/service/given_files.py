@@ -116,7 +116,7 @@ class GivenFilesService:
         except CronCordError as error:
             raise Conflict(
                 f"the input files of run {run.id} are not available: {error.message}",
-                hint="Start the job and upload the files again.",
+                hint="Start a new run of the job and upload the files again.",
             ) from error
         found = dict(instead)
         for file, at in listing.places():

@@ -239,8 +239,8 @@ def _never_in_one_flow(spec: JobSpec, state: ClusterState) -> list[str]:
     listed = ", ".join(names)
     return [
         (
-            f"This job would never start: it waits for all of {listed}, but those jobs never run "
-            "in the same workflow."
+            f"This job would never start: it waits for all of {listed} to finish in the same "
+            "workflow, but no workflow runs all of those jobs."
         )
     ]
 

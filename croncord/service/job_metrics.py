@@ -65,7 +65,7 @@ class JobMetrics:
         total = sum(1 for _ in _seen(state, caller)) if caller.is_limited else len(state.jobs)
         yield gauge(
             "croncord_jobs_omitted",
-            f"Number of jobs that have no per-job metrics because of the limit of {JOBS_MAX} jobs",
+            f"Number of jobs left out of the per-job metrics, which cover at most {JOBS_MAX} jobs",
             max(0, total - len(shown)),
         )
 

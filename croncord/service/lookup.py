@@ -59,8 +59,8 @@ def find_job(
     if found[-1] is not job:
         raise Conflict(
             f"{ref!r} is ambiguous: it is the ID of job {job.name!r} and the name of another job",
-            hint=f"Use the name {job.name!r} for the first job, or the ID {found[1].id} for the "
-            "second.",
+            hint=f"To select job {job.name!r}, use its name. To select the other job, use its ID, "
+            f"{found[1].id}.",
         )
     caller.require_job(act, job.spec.tags)
     return job

@@ -384,7 +384,7 @@ def _reach_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldErr
                 yield FieldError(
                     field,
                     f"{getattr(request, field)} is not reachable from {node.name}; start the new "
-                    f"node with --{field} set to a network address of its host",
+                    f"node with --{field} set to an address that other hosts can reach",
                 )
                 break
             if theirs and not mine:

@@ -132,7 +132,7 @@ class MetricsService:
         )
         yield gauge(
             "croncord_scheduling_lag_seconds",
-            "Scheduling lag: seconds since the oldest run that the leader has not processed was due",
+            "Scheduling lag: how long the oldest overdue scheduled run has been waiting for the leader to process it, in seconds",
             lag,
         )
 

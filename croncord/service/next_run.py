@@ -69,7 +69,7 @@ def standing(
     runs = sorted(open_runs, key=lambda run: run.id)
     told += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_TOLD]]
     if len(runs) > _RUNS_TOLD:
-        told.append(_plain(f"Active runs not shown: {len(runs) - _RUNS_TOLD}."))
+        told.append(_plain(f"Showing {_RUNS_TOLD} of {len(runs)} active runs."))
     if not told:
         told.append(_idle(job, now))
     return told

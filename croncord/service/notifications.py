@@ -333,7 +333,9 @@ def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
 
 
 def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
-    message = "a routing rule needs at least one channel, and a tag or a job name prefix"
+    message = (
+        "a routing rule needs at least one channel, plus a tag or a job name prefix to select jobs"
+    )
     return [
         FieldError(f"routes[{number}]", message)
         for number, route in enumerate(body.routes or ())

@@ -52,9 +52,9 @@ def _then(state: ClusterState, run: Run) -> str:
     """Say what a run that waits for its time will find then, as things stand."""
     job = state.jobs.get(run.job_id)
     if state.paused:
-        return ". It will be skipped if the cluster is still paused then"
+        return ". It will be skipped if the cluster is still paused at that time"
     if job is not None and is_paused_since(job, run):
-        return ". It will be skipped if the job is still paused then"
+        return ". It will be skipped if the job is still paused at that time"
     if job is not None and (closed := closed_by(state.calendars_of(job), run.due_at)):
         return f". It will start even though calendar {closed} blocks that time"
     return ""

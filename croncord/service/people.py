@@ -252,8 +252,8 @@ def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "vi
     if not grants:
         if role is None:
             message = (
-                "an empty list gives no access; omit the list, or set `role` to grant a role "
-                "for all jobs"
+                "an empty list would give no access; either omit `grants`, or set `role` to give "
+                "that role for all jobs"
             )
             raise Invalid([FieldError("grants", message)])
         return role

@@ -56,8 +56,8 @@ class RunTally:
         )
         yield counter(
             "croncord_runs_ended_by_reason_total",
-            f"Finished runs by state, reason and trigger, {watched}; a series is absent until "
-            "a run with its labels has finished",
+            f"Finished runs by state, reason and trigger, {watched}; each combination of "
+            "labels appears only after its first run has finished",
             [
                 ({"state": state, "reason": reason, "trigger": trigger}, count)
                 for (state, reason, trigger), count in sorted(self._reasons.items())

@@ -280,7 +280,7 @@ class RunService:
         run = self._find(agreed, caller, run_id_, "run")
         job = agreed.jobs.get(run.job_id)
         if job is None:
-            raise NotFound(f"job {run.job!r} was deleted", hint="Create the job again first.")
+            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
         require_variables(caller, job, run.environment)
         files = await self._given_files.of_earlier(run, job.spec, {})
         values = await run_values(

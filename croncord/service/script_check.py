@@ -82,5 +82,7 @@ def _shebang_findings(line: str) -> list[str]:
         return ["the interpreter in the shebang (`#!`) line must be an absolute path"]
     words = interpreter.split()
     if words[0].endswith("/env") and len(words) > 2 and not words[1].startswith("-"):
-        return ["Linux passes everything after `env` as a single argument; use `env -S`"]
+        return [
+            "in a shebang (`#!`) line, Linux passes everything after `env` as one argument; use `env -S`"
+        ]
     return []

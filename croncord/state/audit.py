@@ -254,7 +254,7 @@ def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outc
     token, until = command.token, iso_utc(command.token.expires_at)
     detail = reworded(
         state.level,
-        f"uses {token.uses_left}; role {token.role}; expires {until}",
+        f"allowed uses {token.uses_left}; role {token.role}; expires {until}",
         before=f"{token.uses_left} times, as {token.role}, until {until}",
     )
     return _Told("node.invite", f"join-token:{token.id}", detail)

@@ -127,7 +127,7 @@ def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
         ended_term=command.term,
         detail=reworded(
             state.level,
-            f"runs had already been scheduled up to {until}",
+            f"before the clock was set back, runs had already been scheduled up to {until}",
             before=f"ticks up to {until} had been decided",
         ),
     )

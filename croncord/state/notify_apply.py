@@ -71,7 +71,7 @@ def delete_channel(state: ClusterState, command: DeleteChannel) -> Outcome:
     if command.name in (*rule.channels, *routed, *rule.report.channels):
         return refuse(
             "conflict",
-            "the notification settings use this channel; remove it from them first",
+            "the notification settings use this channel; remove the channel from those settings first",
             before="it is one of the cluster's own channels; change the settings",
         )
     jobs = state.jobs.values()

@@ -102,11 +102,11 @@ class Restoring:
                     reason=Reason.RESTORED,
                     finished_at=beginning.at,
                     ended_by=BY,
-                    detail=f"the run was active on {run.node} when the backup was taken, {taken}",
+                    detail=f"the run was active on {run.node} when the backup was taken at {taken}",
                 )
             else:
                 self.not_launched += 1
-                detail = f"the run was queued when the backup was taken, {taken}"
+                detail = f"the run was queued when the backup was taken at {taken}"
                 row = not_launched(run, RunState.SKIPPED, Reason.RESTORED, command, detail)
             row = _as_here(row, beginning, self._history)
             state.close_run(row)
@@ -169,8 +169,8 @@ def _rows_of(state: ClusterState, job: Job, tick: datetime, beginning: Beginning
             decided_by=BY,
             finished_at=beginning.at,
             ended_by=BY,
-            detail=f"scheduled between the backup of {iso_utc(beginning.backup_at)} and its restore; "
-            "the old cluster may have run it",
+            detail=f"this run was due between the backup ({iso_utc(beginning.backup_at)}) and the "
+            "restore; the old cluster may have run it",
         )
 
 

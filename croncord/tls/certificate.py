@@ -83,7 +83,7 @@ def _check_key(cert: Path, path: Path, certificate: x509.Certificate) -> None:
     except TypeError:
         raise ConfigError(
             f"tls_key: {path} is protected by a passphrase",
-            hint="Nodes start unattended. Use a key without a passphrase, with file mode 0600.",
+            hint="A node cannot prompt for a passphrase. Use a key without a passphrase, with file mode 0600.",
         ) from None
     except ValueError:
         raise ConfigError(
@@ -120,7 +120,7 @@ def _check_identity(cert: Path, certificate: x509.Certificate, identity: Identit
     if identity.name not in names:
         raise ConfigError(
             f"tls_cert: {cert} was issued for {_listed(names)}, but this node is named {identity.name!r}",
-            hint="Each node needs its own certificate. Check --name.",
+            hint="Each node needs its own certificate. Use this node's certificate, or correct --name.",
         )
     hosts = hosts_of(certificate)
     if identity.host and not _covers(hosts, identity.host):

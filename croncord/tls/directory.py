@@ -76,7 +76,7 @@ class Directory:
                 raise ConfigError(
                     f"dir: the CA is incomplete: {path} is missing",
                     hint="Restore the missing file. Issuing certificates requires both ca.pem and ca.key. If you "
-                    "create a new CA in another --dir, all nodes need new certificates.",
+                    "cannot restore the file, create a new CA with a different --dir; all nodes then need new certificates.",
                 )
         try:
             authority = read_authority(self.ca.read_bytes(), self.ca_key.read_bytes())

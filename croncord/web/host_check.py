@@ -45,7 +45,7 @@ def check_host(request: web.Request) -> None:
         return
     raise Misdirected(
         f"this node does not accept requests for the host {name[:128]!r}",
-        hint="Connect with a node's own address instead. To allow this hostname, start one node "
+        hint="Connect directly to a node's own address. Or, to allow this hostname, start one node "
         "with --public-url set to the URL that users open in the browser.",
     )
 

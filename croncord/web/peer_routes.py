@@ -194,7 +194,7 @@ class _Calls:
     async def freeze(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request)
         if self._freeze is None:
-            raise NotFound("this node cannot be frozen")
+            raise NotFound("this node cannot be frozen for a failover drill")
         try:
             order = _decode_freeze(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -128,7 +128,10 @@ def test_job_of_another_user_needs_only_a_data_directory_that_it_can_enter():
     ("restrictions", "line"),
     [
         ({"hide": [PROGRAM]}, "the compiled shim cannot be used"),
-        ({"refuse": {"signalfd4": errno.EPERM}}, "using the Python shim to supervise all runs"),
+        (
+            {"refuse": {"signalfd4": errno.EPERM}},
+            "using the Python shim (run supervisor) for all runs",
+        ),
     ],
     ids=["cannot-be-executed", "keeps-dying"],
 )

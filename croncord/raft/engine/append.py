@@ -46,8 +46,8 @@ class Append(PySyncObjBase):
         if message["term"] == self.term and self.role == LEADER:
             raise Halted(
                 f"{node.id} and this node are both leader in Raft term {self.term}",
-                hint="Stop this node and report this as a bug. Its disk may have been rolled back to an earlier "
-                "state.",
+                hint="Stop this node and report this as a bug. This node's disk may have been rolled back to an "
+                "earlier state.",
             )
         if message["term"] > self.term:
             self.set_term(message["term"])
@@ -173,7 +173,7 @@ class Append(PySyncObjBase):
         return Halted(
             f"The leader's Raft log conflicts with committed entry {index}",
             hint="A node has lost data that it had already written to disk. Find the node whose disk was restored or "
-            "reset. Keep the version of the data that the majority of nodes has.",
+            "reset. Where the nodes' data differs, keep the data that is on the majority of nodes.",
         )
 
     def configure(self, command: bytes, *, reverse: bool = False) -> None:

@@ -177,7 +177,7 @@ class Connection:
         if length > limit:
             if bytes(self._received[:2]) in _TLS_RECORDS and self.node is None:
                 raise ValueError("it uses TLS, but this node has no certificate")
-            raise ValueError(f"it sent an oversized frame of {length} bytes")
+            raise ValueError(f"it sent a message of {length} bytes; the limit is {limit} bytes")
         end = _HEADER.size + length
         if len(self._received) < end:
             return None

@@ -92,7 +92,7 @@ class Cipher:
         try:
             return self._aead.decrypt(self._nonce(), frame, header)
         except InvalidTag:
-            raise HandshakeError("a frame failed authentication") from None
+            raise HandshakeError("a message from it failed authentication") from None
 
 
 class Handshake:

@@ -342,7 +342,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if name == self._name:
             return "it has the same name as this node"
         if proved is not None and name not in proved:
-            return f"its certificate was issued for {', '.join(sorted(proved))}"
+            return f"its certificate was issued for {', '.join(sorted(proved))}, not for {name}"
         return ""
 
     def _keeps_older(self, older: Connection, newer: Connection, their_name: str) -> bool:

@@ -139,8 +139,8 @@ ENDPOINTS = (
         method="POST",
         path=CLUSTER + "/release-level",
         handler=release_level,
-        summary="Release the hold on the cluster feature level. The feature level increases once "
-        "all nodes support the next feature level",
+        summary="Release the hold on the cluster feature level. The cluster moves to the next "
+        "feature level once all nodes support it",
         role="admin",
         answer=LevelView,
     ),

@@ -129,4 +129,5 @@ def _start(text: str) -> datetime | None:
     try:
         return instant(text)
     except ValueError:
-        raise Invalid([FieldError("since", f"{text[:64]!r} is not a valid time")]) from None
+        message = f"{text[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z"
+        raise Invalid([FieldError("since", message)]) from None

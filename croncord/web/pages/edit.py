@@ -133,7 +133,7 @@ class JobEditor:
                 return see_other(f"{job_path(job['name'], job['id'])}/run", _saved(job, typed))
             run = await self._frame.services.jobs.run(caller, job["id"])
             return see_other(
-                f"/runs/{run['id']}", f"Job {job['name']} saved. This is its first run."
+                f"/runs/{run['id']}", f"Job {job['name']} saved. This page shows its first run."
             )
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 

@@ -32,5 +32,5 @@ class FlowPage:
         caller = auth.caller(request)
         run = await self._frame.services.flows.go_on(caller, request.match_info["run"])
         return see_other(
-            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will follow."
+            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
         )

@@ -141,6 +141,6 @@ def _take_upload(typed: dict[str, Any], upload: object) -> None:
     if upload.size > FILES_BYTES_MAX:
         raise Invalid(
             [FieldError("text", f"{upload.filename} is larger than 2 MiB")],
-            hint="Use the CLI to import larger files.",
+            hint="To import a larger file, use `croncord import`.",
         )
     typed["text"], typed["file"] = decode_text(upload.data, "text"), upload.filename[:255]

@@ -114,7 +114,7 @@ class RunWithPage:
             caller, part, environment={**earlier, **values}, parameters=said, files=files
         )
         return see_other(
-            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will follow."
+            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
         )
 
     async def _form(

@@ -42,7 +42,9 @@ def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(cron
     assert "3 jobs (3 created), 1 line rejected." in out
     assert "created       sysstat-debian-sa1\n" in out
     assert f"rejected      {cron_d}/sysstat, line 6: never runs" in out
-    assert err == f"note: skipped {cron_d}/php.dpkg-old: cron ignores files with such a name\n"
+    assert (
+        err == f"note: skipped {cron_d}/php.dpkg-old: cron ignores this file because of its name\n"
+    )
     first = node.job("sysstat-debian-sa1")
     assert first.schedule == ("5-55/10 * * * *",)
     assert (first.user, first.timezone, first.overlap) == ("root", "Europe/Berlin", "allow")

@@ -134,9 +134,12 @@ def test_who_paused_a_job_by_hand_finds_it_paused(croncord, node, imported):
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("", "the job's whole crontab is empty or missing"),
-        ("A=b\n", "the job's whole crontab is empty or missing"),
-        ("61 5 * * * /opt/app/report.sh\n", "the job may belong to line 1, which was rejected"),
+        ("", "the crontab that the job was imported from is empty or missing"),
+        ("A=b\n", "the crontab that the job was imported from is empty or missing"),
+        (
+            "61 5 * * * /opt/app/report.sh\n",
+            "the job may come from line 1 of this crontab, which could not be imported",
+        ),
     ],
 )
 def test_a_job_stays_while_it_is_doubtful_that_it_should_end(node, imported, text, told):
@@ -154,7 +157,10 @@ def test_a_file_that_is_gone_from_its_directory_is_told(croncord, node, tmp_path
     croncord(*arguments)
     (tmp_path / "d" / "b").unlink()
     _, out, _ = croncord(*arguments)
-    assert "kept          b-true: the job's whole crontab is empty or missing" in out
+    assert (
+        "kept          b-true: the crontab that the job was imported from is empty or missing"
+        in out
+    )
     assert len(node.state.jobs) == 2
 
 

@@ -373,7 +373,7 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
     assert out.splitlines()[1].startswith("a ")
     assert (
         err
-        == "note: this data may be out of date, because no quorum confirmed it in time; showing the local copy on n1, which is 0.0 s old\n"
+        == "note: this data may be out of date, because a quorum of nodes did not confirm it in time; showing the copy stored on n1 (0.0 s old)\n"
     )
 
 

@@ -29,7 +29,10 @@ def test_files_of_a_run_are_listed_and_downloaded(croncord, run, tmp_path):
         "report.csv",
         "sub/two\\nlines",
     ]
-    assert err == "not stored: huge: exceeds limits.files_bytes of 1048576 bytes\n"
+    assert (
+        err
+        == "not stored: huge: total artifact size would exceed 1048576 bytes (limits.files_bytes)\n"
+    )
     assert "3 files, 100.0 kB; 1 not stored" in croncord("run", "show", run)[1]
     for _ in range(2):  # what is there already is replaced
         status, out, _ = croncord("run", "artifacts", run, "--to", str(tmp_path / "new"))

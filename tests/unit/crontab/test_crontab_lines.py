@@ -91,7 +91,7 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
         "MAILTO=ops@example.org\n0 1 * * * a\n0 2 * * * report | mail $MAILTO\n", system=False
     )
     assert setting.notes == (
-        "instead of using MAILTO, CronCord sends email through notification channels and stores the logs of each run",
+        "CronCord does not use MAILTO for email: it sends email through notification channels, and it stores the logs of each run",
     )
     assert plain.environment == {}
     assert using.environment == {"MAILTO": "ops@example.org"}
@@ -102,7 +102,9 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
     [
         (
             "-0 1 * * * a\n",
-            ("the leading - is ignored: it only stops cron from logging the start",),
+            (
+                "the - at the start of the line is ignored: it only tells cron not to log that the command started",
+            ),
         ),
         (
             "0 1 * * * a",
@@ -126,11 +128,20 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
         ),
         (
             "0 1 * * * a \\\\b\n",
-            (("\\\\ is read as one backslash, as in Debian's cron; cronie would keep both"),),
+            (
+                (
+                    "a double backslash (\\\\) in the command is imported as one backslash, as in Debian's cron; cronie would keep both backslashes"
+                ),
+            ),
         ),
         ("LOGNAME=eve\n", ("ignored: cron does not let a crontab override LOGNAME",)),
         ("TZ=Asia/Tokyo\n", ("TZ sets the time zone of the command only, not of the schedule",)),
-        ("PATH=$PATH:/x\n", ("cron does not expand $ here, and neither does CronCord",)),
+        (
+            "PATH=$PATH:/x\n",
+            (
+                "the $ in this value is kept literally: like cron, CronCord does not expand variables in assignments",
+            ),
+        ),
     ],
 )
 def test_what_is_unusual_is_noted(text, notes):
@@ -177,7 +188,7 @@ def test_what_is_unusual_is_noted(text, notes):
         ),
         (
             "* * * * * a%\\",
-            "the text after % (the command's standard input) does not end with a newline, which an imported script cannot reproduce",
+            "the text after % is the command's standard input, and it does not end with a newline; an imported job can only pass input that ends with a newline",
         ),
         ("* * * * * a\x01b", "the line contains control characters"),
         (
@@ -251,7 +262,9 @@ def test_lines_that_depend_on_a_refused_assignment_are_refused_too():
     assert isinstance(before, Entry)
     assert isinstance(lost, Refusal)
     assert after == Refusal(
-        3, "* * * * * b", "this line depends on the variable in line 2, which could not be imported"
+        3,
+        "* * * * * b",
+        "the variable set in line 2 could not be imported, and this line may depend on it",
     )
 
 

@@ -96,7 +96,10 @@ def test_any_standard_input_arrives_as_it_was(stdin):
 
 def test_standard_input_for_a_shell_without_here_documents_is_refused():
     _, entry = read_crontab("SHELL=/usr/bin/python3\n* * * * * print(1)%x\n", system=False)
-    assert entry.reason == "the text after % cannot be passed to /usr/bin/python3 as standard input"
+    assert (
+        entry.reason
+        == "the text after % is the command's standard input, and an imported job cannot pass input when SHELL is /usr/bin/python3"
+    )
     _, entry = read_crontab("SHELL=/usr/bin/python3\n* * * * * print(1)\n", system=False)
     assert isinstance(entry, Entry)
 

@@ -61,7 +61,7 @@ async def test_a_machine_with_a_cluster_of_its_own_is_told_that_it_joins_no_othe
     (tmp_path / "raft/journal").mkdir(parents=True)
     place = await place_of(tmp_path, join=("http://127.0.0.1:1",))
     assert place.members == {"n9": "10.0.0.9:8471"}
-    assert f"already has its own cluster in {tmp_path}" in caplog.text
+    assert f"already has its own cluster in the data directory {tmp_path}" in caplog.text
 
 
 async def test_a_machine_with_a_cluster_of_its_own_does_not_join_another_that_answers(tmp_path):

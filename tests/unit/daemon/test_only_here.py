@@ -81,6 +81,6 @@ async def test_an_output_that_nobody_else_has_whole_is_named(stores, theirs):
 async def test_rows_that_nobody_else_has_are_named(stores):
     stores.of_days = {key: {"20261123": (5, 1), "20261124": (6, 2)} for key in stores.of_days}
     with pytest.raises(
-        Conflict, match="no other node has a complete copy of the run records for 20261124"
+        Conflict, match="no other node has a complete copy of the run records for the day 20261124"
     ):
         await stores.check()

@@ -78,7 +78,7 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     assert await _in_thread(restore, here, file) == 0
     said = capsys.readouterr().out
     assert "as m1, the first node of a new cluster." in said
-    assert "Marked 1 running run as lost and closed 0 queued runs." in said
+    assert "Marked 1 running run as lost and 0 queued runs as skipped." in said
     meta, state = installed(here)
     assert meta.members.keys() == {"m1"}
     assert {job.name for job in state.jobs.values()} == {"backup", "report"}

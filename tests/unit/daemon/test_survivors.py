@@ -16,14 +16,14 @@ from croncord.errors import Conflict
         (
             "n1 n2 n3",
             {"n2": False},
-            "n2 is responding. Together with n1, that is a majority of the 3 voters",
+            "n2 is responding, so starting n1 brings up a majority of the 3 voters",
         ),
         ("n1 n2", {"n2": False}, "a majority of the 2 voters"),
         ("n1 n2 n3 n4 n5", {"n2": False}, None),
         (
             "n1 n2 n3 n4 n5",
             {"n2": False, "n3": False},
-            "n2, n3 are responding. Together with n1",
+            "n2, n3 are responding, so starting n1",
         ),
         ("n1 n2 n3", {"n6": False}, None),  # it observes: its word decides nothing
         ("n1 n2 n3", {"n6": True}, "the cluster is working and has a leader .n6 is responding"),

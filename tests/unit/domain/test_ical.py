@@ -214,7 +214,7 @@ def test_past_events_take_no_room_from_those_to_come():
         (
             ["DTSTART:20270301T100000Z", "DURATION:PT1H", "RRULE:FREQ=HOURLY"],
             2,
-            "over the limit of 5,000 periods",
+            "exceeds the limit of 5,000 periods",
         ),
         (["RECURRENCE-ID;RANGE=THISANDPRIOR:20270111T080000Z", *NINE], 4, "is not supported"),
         (

@@ -36,7 +36,7 @@ def test_an_address_has_an_origin_and_perhaps_a_path(url, origin, path):
         ("https://cron.example.com/a/../b", "browsers would rewrite"),
         ("https://cron.example.com//a", "browsers would rewrite"),
         ('https://cron.example.com/"', "browsers would rewrite"),
-        ("https://cron.example.com/jobs/", "CronCord uses itself: /jobs"),
+        ("https://cron.example.com/jobs/", "the path /jobs, which is reserved"),
     ],
 )
 def test_what_cannot_be_the_address_says_why(url, words):

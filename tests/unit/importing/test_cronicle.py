@@ -92,7 +92,9 @@ def test_a_chain_that_leads_back_is_left_open():
         "a",
         "b",
     ]
-    assert "chain is dropped because chaining to a would create a cycle" in remarks(found["c"])
+    assert "the `chain` setting is dropped because chaining to a would create a cycle" in remarks(
+        found["c"]
+    )
 
 
 def test_user_directory_and_variables_come_from_the_plugin():

@@ -103,7 +103,7 @@ def test_a_machine_that_lacks_a_controller_still_finds_and_ends_by_group(machine
     machine.version_2("/", controllers="hugetlb")
     home = machine.home()
     assert (home.is_used, home.holds_cpu) == (True, False)
-    assert "lacks a required controller" in home.lacking
+    assert "lacks the required cpu controller" in home.lacking
     assert set(home.places("r.1", ["memory", "cpu"])) == {"members", "outside"}
 
 

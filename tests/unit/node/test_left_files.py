@@ -99,7 +99,7 @@ async def test_what_is_beyond_a_limit_is_named_and_the_rest_is_kept(
     files, told, found = await kept(memory_logs, directory)
     assert set(found) == {"a", "c", "d"}
     assert (files.count, files.bytes, files.left_out) == (3, 10, 2)
-    assert '"b": exceeds limits.files_bytes of 10 bytes' in told
+    assert '"b": total artifact size would exceed 10 bytes (limits.files_bytes)' in told
     assert '"e": exceeds the limit of 3 artifacts per run' in told
 
 

@@ -338,7 +338,7 @@ def test_records_from_before_the_folding_are_void(tmp_path):
 def test_a_journal_without_its_tail_is_reported(tmp_path):
     filled(tmp_path / "j").close()
     (tmp_path / "j" / "tail").unlink()
-    with pytest.raises(StoreError, match="tail file is missing"):
+    with pytest.raises(StoreError, match="'tail', which holds the newest entries, is missing"):
         LmdbJournal(tmp_path / "j")
 
 

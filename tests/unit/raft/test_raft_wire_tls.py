@@ -99,7 +99,9 @@ def test_a_certificate_of_another_node_does_not_get_a_node_in(ends, certified, t
     impostor = ends("bob", tls=tls)
     introduce(ada, impostor)
     assert not turn_until(lambda: ada.connected, ada, impostor, turns=400)
-    assert "no Raft connection to bob: its certificate was issued for cyd" in caplog.text
+    assert (
+        "no Raft connection to bob: its certificate was issued for cyd, not for bob" in caplog.text
+    )
 
 
 def test_the_secret_is_still_needed(ends, tmp_path):

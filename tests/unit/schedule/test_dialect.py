@@ -79,7 +79,10 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
             "0 0 * * MON#6",
             "weekday: 'mon#6': # must be followed by 1 to 5, as in MON#2 for the second Monday of the month",
         ),
-        ("0 0 * * L", "weekday: L needs a day, as in 5L for the last Friday of the month"),
+        (
+            "0 0 * * L",
+            "weekday: L must follow a weekday, as in 5L for the last Friday of the month",
+        ),
         (
             "0 0 * * 1,2#1",
             "weekday: a list cannot mix plain weekdays, such as MON, with weekdays that use # or L",
@@ -88,14 +91,17 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
         ("0 0 L-3 * *", "day of month: 'L-3': counting back from the last day is not supported"),
         ("*/0 * * * *", "minute: the step '0' is not a whole number above 0"),
         ("*/x * * * *", "minute: the step 'x' is not a whole number above 0"),
-        ("*-5 * * * *", "minute: '*-5': * already means the whole range"),
+        ("*-5 * * * *", "minute: '*-5': * cannot start a range; write * alone, or a range a-b"),
         ("1,,2 * * * *", "minute: an entry between commas is empty"),
         ("-5 * * * *", "minute: '-5': negative numbers are not allowed"),
         (
             "R * * * *",
-            "minute: 'r': R (random) is not supported, because all nodes must compute the same times; use H",
+            "minute: 'r': R (random) is not supported, because all nodes must compute the same times; use H, which picks a fixed value for each job",
         ),
-        ("5~9 * * * *", "minute: '5~9': random ranges are not allowed; use H, as in H(6-15)"),
+        (
+            "5~9 * * * *",
+            "minute: '5~9': random ranges (~) are not allowed; to pick a fixed value for each job, use H, as in H(6-15)",
+        ),
         ("H(0-99) * * * *", "minute: 'h(0-99)': the range of H must be ascending and within 0-59"),
         ("Hx * * * *", "minute: 'hx': H must be written as H, H/n, H(a-b) or H(a-b)/n"),
         ("0 ? * * *", "hour: ? is allowed only in the day of month and weekday fields"),

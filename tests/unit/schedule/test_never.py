@@ -7,8 +7,8 @@ import pytest
 from croncord.errors import ScheduleError
 from croncord.schedule import POLICIES, check_schedule, next_times
 
-GAP = "never runs: its times always fall into the hour that clocks in Europe/Berlin skip"
-DAYS = "never runs: no date in 40 years matches both its day of month and its weekday"
+GAP = "never runs: every scheduled time is in the hour that is skipped when daylight saving time starts in Europe/Berlin"
+DAYS = "never runs: no date in a 40-year period matches both the day-of-month field and the day-of-week field"
 
 
 @pytest.mark.parametrize(

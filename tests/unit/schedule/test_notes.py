@@ -49,7 +49,7 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
             BERLIN,
             "once",
             [
-                QUARTERS_GAP + "one run at 03:00 replaces these 4.",
+                QUARTERS_GAP + "one run at 03:00 replaces these 4 runs.",
                 QUARTERS_TWICE + "each of these 4 runs starts once, the first time (CEST).",
             ],
         ),
@@ -137,11 +137,11 @@ UNEVEN = "{} in the {} field gives uneven intervals: counting restarts {}."
         ("0 0 1 */5 *", [UNEVEN.format("*/5", "month", "every January")]),
         ("*/11 * * * * *", [UNEVEN.format("*/11", "second", "at 0 every minute")]),
         ("*/100 * * * *", ["*/100 in the minute field matches only the value 0."]),
-        ("0 0 29 2 *", ["Runs only on 29 February, that is in leap years."]),
+        ("0 0 29 2 *", ["Runs only in leap years, on 29 February."]),
         (
             "0 0 29 * *",
             [
-                "In February it runs in leap years only; use L to run on the last day of every month."
+                "February is skipped except in leap years; use L to run on the last day of every month."
             ],
         ),
         (

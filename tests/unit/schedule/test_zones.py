@@ -29,9 +29,12 @@ LAST = int(datetime(2040, 1, 1, tzinfo=UTC).timestamp())
         ("New York", "'New York' is not a known time zone; did you mean America/New_York?"),
         (
             "GMT+2",
-            "'GMT+2' is not a known time zone; UTC+2 is called Etc/GMT-2; for daylight saving time",
+            "'GMT+2' is not a known time zone; for a fixed UTC+2 offset, use Etc/GMT-2; to follow daylight saving time",
         ),
-        ("UTC-05:00", "'UTC-05:00' is not a known time zone; UTC-5 is called Etc/GMT+5; for"),
+        (
+            "UTC-05:00",
+            "'UTC-05:00' is not a known time zone; for a fixed UTC-5 offset, use Etc/GMT+5; to follow",
+        ),
         ("+20", "'+20' is not a known time zone; use a name"),
         ("CEST", "'CEST' is not a known time zone; did you mean Europe/Berlin?"),
         ("utc", "'utc' is not a known time zone; did you mean UTC?"),

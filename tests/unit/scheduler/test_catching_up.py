@@ -86,7 +86,7 @@ def test_the_maximum_holds_over_an_outage_of_many_rounds():
 
 
 DAY = timedelta(days=1)
-LEFT_OUT = "earlier missed runs, from 2026-11-24 12:00:05 UTC on, were not recorded"
+LEFT_OUT = "runs missed between 2026-11-24 12:00:05 UTC and this run were not recorded"
 
 
 @pytest.mark.parametrize(
@@ -210,7 +210,7 @@ def test_ticks_of_a_time_that_never_was_say_that_the_clock_was_set():
     assert {(row.reason, row.detail) for row in missed} == {
         (
             "late",
-            "the clock jumped past the scheduled time, from 2026-11-24 12:00:30 to 2026-11-24 12:10:30 UTC",
+            "the clock jumped from 2026-11-24 12:00:30 to 2026-11-24 12:10:30 UTC, past the scheduled time",
         )
     }
 

@@ -28,7 +28,8 @@ def test_jobs_go_on_by_the_new_time_and_their_history_says_why():
     assert cluster.state.jobs[job.id].next_due == at(120)
     assert told(cluster.rows[-1:]) == [("24 12:01:40", "skipped", "clock_set_back")]
     assert (
-        cluster.rows[-1].detail == "runs had already been scheduled up to 2026-11-26 12:01:00 UTC"
+        cluster.rows[-1].detail
+        == "before the clock was set back, runs had already been scheduled up to 2026-11-26 12:01:00 UTC"
     )
     cluster.run_until(at(240))
     assert [run.nominal_time for run in cluster.open_runs()] == [at(120)]

@@ -164,7 +164,7 @@ async def test_huge_list_is_rejected_by_its_length(office):
     (error,) = (await office.services.jobs.validate(VIEWER, fields))["errors"]
     assert error == {
         "field": "target",
-        "message": "is too large: a job may have at most 10000 entries in total",
+        "message": "is too large: a job may have at most 10000 list items and keys in total",
     }
 
 

@@ -204,7 +204,7 @@ ACCESS = [
         ),
         "node.invite",
         "join-token:j1",
-        "uses 1; role auto",
+        "allowed uses 1; role auto",
     ),
     (
         c.AdmitNode(

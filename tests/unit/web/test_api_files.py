@@ -39,7 +39,10 @@ async def test_files_are_listed_and_the_row_counts_them(door, run):
     assert {file["name"] for file in answer["items"]} == {*NAMES, "page.html", "long"}
     assert sum(file["size"] for file in answer["items"]) == row["files"]["bytes"]
     assert answer["left_out"] == [
-        {"name": "too big", "reason": "exceeds limits.files_bytes of 1048576 bytes"}
+        {
+            "name": "too big",
+            "reason": "total artifact size would exceed 1048576 bytes (limits.files_bytes)",
+        }
     ]
 
 
@@ -96,4 +99,4 @@ async def test_the_runs_page_lists_them(office, run):
     check_html(page)
     for name in NAMES:
         assert f"/api/v1/runs/{run}/files/{quote(name)}?attempt=1" in page
-    assert "not stored: exceeds limits.files_bytes of 1048576 bytes" in page
+    assert "not stored: total artifact size would exceed 1048576 bytes (limits.files_bytes)" in page

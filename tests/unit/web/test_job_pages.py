@@ -296,7 +296,7 @@ async def test_a_job_is_copied_saved_and_run_with_one_button(visitor):
         "/jobs/new", name="again", schedule="@daily", script="x", then="run"
     )
     run = await visitor.text(answer.headers["Location"])
-    assert "Job again saved. This is its first run." in run
+    assert "Job again saved. This page shows its first run." in run
 
 
 async def test_the_preview_tells_which_nodes_match_now(visitor):
