@@ -36,7 +36,7 @@ def add_label_limit(verbs: Verbs[Any]) -> None:
         verbs,
         "label-limit",
         connected(label_limit),
-        "list, set or remove a concurrency limit shared by all nodes with a label",
+        "list, set or remove a limit on the total concurrent runs of the nodes with a given label",
         example=(
             "croncord cluster label-limit\n"
             "croncord cluster label-limit gpu=a100 4\n"

@@ -250,7 +250,7 @@ def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
         )
     tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
     if voters % 2 == 0:
-        told = f"{tolerate}, which is no more than {_count(voters - 1, 'voter')} would tolerate"
+        told = f"{tolerate}; an even number of voters adds no fault tolerance"
         return HealthCheck(
             "spare",
             "warning",

@@ -158,7 +158,7 @@ def _standing(run: Run, spec: JobSpec | None) -> Iterator[Step]:
             rule=f"target.strategy {spec.target.strategy}" if spec else "target",
         )
     if run.claimed_at is not None:
-        text = f"{run.node} accepted the run, and the cluster recorded the acceptance."
+        text = f"{run.node} accepted the run, and the cluster confirmed the assignment."
         yield Step(at=run.claimed_at, text=text, node=run.node)
     if run.started_at is not None:
         where = run.node or "a host outside the cluster"

@@ -10,7 +10,7 @@ def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node
     assert lines[0] == "The run failed with exit code 1."
     assert any("user:ada requested the run." in line for line in lines)
     assert any(
-        "n1 accepted the run, and the cluster recorded the acceptance.  [n1]" in line
+        "n1 accepted the run, and the cluster confirmed the assignment.  [n1]" in line
         for line in lines
     )
     assert "Now:" in lines

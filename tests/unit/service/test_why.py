@@ -41,7 +41,7 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
         "The run was scheduled at 2026-11-24 12:01:00 UTC.",
         "The leader n1 decided to start the run.",
         f"The leader n1 assigned the run to {run.node}.",
-        f"{run.node} accepted the run, and the cluster recorded the acceptance.",
+        f"{run.node} accepted the run, and the cluster confirmed the assignment.",
         f"The script started on {run.node}.",
         "The run succeeded with exit code 0.",
     ]
