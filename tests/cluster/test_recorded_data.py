@@ -29,6 +29,8 @@ REWORDED = {
     "0 of 1 node match now": "0 of 1 node matches",
     "1 of 1 node matches now": "1 of 1 node matches",
     "a run of reviewed waits for approval": "a run of reviewed is waiting for approval",
+    "breaks failed (exit status 3)": "breaks failed (exit code 3)",
+    "mends failed (exit status 1)": "mends failed (exit code 1)",
     "mends works again": "mends recovered",
 }
 """Old and present wording of `text` fields. They are not stored: a node words them for each response."""

@@ -61,7 +61,9 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
         ):
             run_id, gate = fleet.start_run(f"before-{role}")
             fleet.restart_as(role)
-            waits = f"will become a {'worker' if role == 'worker' else 'member'} when its active"
+            waits = (
+                f"will become a {'worker' if role == 'worker' else 'Raft member'} when its active"
+            )
             fleet.wait_logged(waits)
             changing.kill()
             changing.start()
