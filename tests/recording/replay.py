@@ -13,10 +13,10 @@ import msgspec
 
 from croncord.domain.run import Run
 from croncord.state.apply import apply
-from croncord.state.commands import decode_command
+from croncord.state.commands import AnyCommand, decode_command
 from croncord.state.image import decode_image
 from croncord.state.snapshot import copy_state
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, Outcome
 
 
 class Step(msgspec.Struct, array_like=True):
@@ -47,15 +47,22 @@ def read_journals(path: Path) -> dict[str, list[Step]]:
     return dict(_journals.decode(lzma.decompress(path.read_bytes())))
 
 
-def first_difference(steps: Iterable[Step]) -> str:
-    """Return the first thing that comes out otherwise than it was recorded; empty if nothing does."""
+def replayed(
+    steps: Iterable[Step],
+) -> Iterator[tuple[int, Step, AnyCommand, Outcome, ClusterState]]:
+    """Apply each command; yield its number, step, command and outcome, and the state after it."""
     state = ClusterState()
     for number, step in enumerate(steps, 1):
         if not step.command:
             state = decode_image([step.state])[0]
             continue
         command = decode_command(step.command)
-        outcome = apply(state, command)
+        yield number, step, command, apply(state, command), state
+
+
+def first_difference(steps: Iterable[Step]) -> str:
+    """Return the first thing that comes out otherwise than it was recorded; empty if nothing does."""
+    for number, step, command, outcome, state in replayed(steps):
         refused = outcome.refusal.code if outcome.refusal else ""
         found = [*differences(step.refused, refused, "refusal")]
         found += differences(_rows.decode(step.rows), outcome.rows, "rows")
