@@ -7,19 +7,18 @@ nothing once they may not run the job any more.
 
 import hmac
 import logging
-import re
 import secrets
 from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from croncord.domain.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Job, Name, Parameter, Value
 from croncord.domain.run import Run
 from croncord.domain.validation import look_alike_errors, name_errors
-from croncord.errors import FieldError, Forbidden, Invalid, NotFound
+from croncord.errors import Forbidden, Invalid, NotFound
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller
 from croncord.service.given_files import Files
@@ -32,14 +31,11 @@ from croncord.service.state_client import StateClient, caller_check
 from croncord.service.throttle import Throttle, guess_from
 from croncord.service.views import Json, Rows, Time, View
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
-from croncord.state.commands import ReportRun
 
 _PURPOSE: Final = "the end of a run"
 _PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(
     {"start": "/api/v1/start", "report": "/api/v1/ping"}
 )
-_EVENT: Final = re.compile(r"start|success|failure|0*(\d{1,3})", re.ASCII)
-EXIT_STATUS_MAX: Final = 255
 _log = logging.getLogger(__name__)
 
 
@@ -169,8 +165,8 @@ class JobAddressService:
 
         Raises as `start` does.
         """
-        address = await self._find(job_id, key, remote, "start")
-        self._confirm(job_id, address)
+        address = await self.find(job_id, key, remote, "start")
+        self.confirm(job_id, address)
         return self._state_client.state.jobs[job_id].spec.parameters
 
     async def start(
@@ -189,11 +185,11 @@ class JobAddressService:
         Raises NotFound for a wrong key and Throttled after many, Forbidden when who made the address
         may not run the job any more.
         """
-        address = await self._find(job_id, key, remote, "start")
-        token = caller_check.set(lambda: self._confirm(job_id, address))
+        address = await self.find(job_id, key, remote, "start")
+        token = caller_check.set(lambda: self.confirm(job_id, address))
         try:
             run = await self._jobs.run(
-                self._starter(job_id, address, remote),
+                self.caller_of(job_id, address, remote),
                 job_id,
                 environment=environment,
                 parameters=parameters,
@@ -219,40 +215,11 @@ class JobAddressService:
                 _proof(address, run_id).encode(), proof.encode(errors="replace")
             ):
                 self._throttle.succeeded(guess.key)
-                run = self._runs.row(agreed, self._starter(job_id, address, remote), run_id)
+                run = self._runs.row(agreed, self.caller_of(job_id, address, remote), run_id)
                 return _outcome(run, site, proof)
         raise _refused(run_id, remote)
 
-    async def report(self, job_id: str, key: str, remote: str, event: str) -> None:
-        """Take word of a run elsewhere: `start`, `success`, `failure`, or its exit status.
-
-        Raises as `start` does, and Invalid for another word.
-        """
-        address = await self._find(job_id, key, remote, "report")
-        said = _EVENT.fullmatch(event)
-        code = int(said[1]) if said and said[1] else None
-        if said is None or (code or 0) > EXIT_STATUS_MAX:
-            message = "must be start, success, failure, or an exit code from 0 to 255"
-            raise Invalid([FieldError("event", message)])
-        caller = self._starter(job_id, address, remote)
-        token = caller_check.set(lambda: self._confirm(job_id, address))
-        try:
-            await self._state_client.propose(
-                lambda at: ReportRun(
-                    at=at,
-                    by=caller.name,
-                    job_id=job_id,
-                    address_id=address.id,
-                    event=_event(event, code),
-                    exit_code=code,
-                )
-            )
-        finally:
-            caller_check.reset(token)
-
-    async def _find(
-        self, job_id: str, key: str, remote: str, purpose: AddressPurpose
-    ) -> JobAddress:
+    async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
         """Return the address with that key. Raises NotFound, Throttled."""
         guess = guess_from(remote, job_id)
         self._throttle.attempt(*guess)
@@ -263,11 +230,11 @@ class JobAddressService:
                 return address
         raise _refused(job_id, remote)
 
-    def _confirm(self, job_id: str, address: JobAddress) -> None:
+    def confirm(self, job_id: str, address: JobAddress) -> None:
         """Raise when the address starts nothing any more."""
-        self._starter(job_id, address, "")
+        self.caller_of(job_id, address, "")
 
-    def _starter(self, job_id: str, address: JobAddress, remote: str) -> Caller:
+    def caller_of(self, job_id: str, address: JobAddress, remote: str) -> Caller:
         """Return as whom the address starts its job. Raises Forbidden, NotFound."""
         job = self._state_client.state.jobs.get(job_id)
         maker = self._access.maker(address.created_by, address.created_at)
@@ -278,12 +245,6 @@ class JobAddressService:
             )
         name = f"address:{address.name}"
         return replace(maker, name=name, address=remote, scopes=("run",), session=None)
-
-
-def _event(word: str, code: int | None) -> Literal["start", "success", "failure"]:
-    if word == "start":
-        return "start"
-    return "success" if word == "success" or code == 0 else "failure"
 
 
 def _problem(address: JobAddress) -> str:

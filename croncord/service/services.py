@@ -31,6 +31,7 @@ from croncord.service.metrics import MetricsService
 from croncord.service.notifications import NotificationService
 from croncord.service.patterns import PatternChecker
 from croncord.service.people import PeopleService
+from croncord.service.pings import PingService
 from croncord.service.provider_sign_in import ProviderSignIn
 from croncord.service.runs import RunService
 from croncord.service.saved_views import SavedViewService
@@ -128,6 +129,7 @@ class Services:
         )
         self.trials = TrialService(state_client, self.runs, patterns)
         self.addresses = JobAddressService(state_client, self.access, self.jobs, self.runs)
+        self.pings = PingService(state_client, self.addresses)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)
         reader = CalendarReader()

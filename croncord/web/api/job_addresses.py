@@ -101,14 +101,6 @@ async def look_again(call: Call[WaitQuery]) -> web.Response:
     return await _outcome(call, Started(call.part("run_id"), call.part("proof")))
 
 
-async def report(call: Call[NoQuery]) -> web.Response:
-    """POST /ping/{job_id}/{key} and /ping/{job_id}/{key}/{event}."""
-    event = call.request.match_info.get("event", "success")
-    remote = auth.address_of(call.request)
-    await call.services.addresses.report(call.part("job_id"), call.part("key"), remote, event)
-    return no_content()
-
-
 async def _outcome(call: Call[WaitQuery], started: Started) -> web.Response:
     """Tell how the run does, after waiting for its end: 200 when it has ended, 202 when it has not."""
     job_id, remote, site = call.part("job_id"), auth.address_of(call.request), site_of(call.request)
@@ -219,22 +211,5 @@ ENDPOINTS = (
         answer=RunOutcome,
         status=202,
         other_status=200,
-    ),
-    Endpoint(
-        method="POST",
-        path="/api/v1/ping/{job_id}/{key}",
-        handler=report,
-        summary="Report a successful run of an external job to its ping URL",
-        role=None,
-        status=204,
-    ),
-    Endpoint(
-        method="POST",
-        path="/api/v1/ping/{job_id}/{key}/{event}",
-        handler=report,
-        summary="Report the start or result of an external job's run to its ping URL. `event` is "
-        "`start`, `success`, `failure` or an exit code",
-        role=None,
-        status=204,
     ),
 )
