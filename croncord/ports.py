@@ -278,6 +278,9 @@ class Vault(Protocol):
     def open(self, name: str, sealed: bytes) -> str:
         """Return the value. Raises StoreError when it was sealed under another key."""
 
+    def digests(self, data: bytes) -> Sequence[bytes]:
+        """Return a keyed digest of the data for each accepted key, the current key's first."""
+
 
 # --- processes ------------------------------------------------------------------------------------
 

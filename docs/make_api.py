@@ -67,8 +67,19 @@ Both `If-Match` and `If-None-Match` also accept a list of ETags.
 ## Idempotent requests
 
 To make a write safe to retry, send an `Idempotency-Key` header with a unique value of up to 128 characters. If you
-repeat the request with the same key, CronCord applies the change only once and returns the original result. The key has
-no effect on requests that generate a secret, such as creating an API token or a webhook.
+repeat the request with the same key, CronCord applies the change only once and returns the original result.
+
+If you send a known key with a different body, different files, or a different `If-Match` or `If-None-Match` header, the
+request gets 422 and has no effect. The order of JSON keys and form fields does not matter.
+
+| Request | The key is compared with earlier keys of | A key is remembered for |
+|---|---|---|
+| start a run or a backfill | the same job | the latest 10,000 keys |
+| any other write | the same caller, method and URL | the latest 65,536 changes in the cluster, including those of the scheduler |
+
+The key has no effect on requests that generate a secret, such as creating an API token or a webhook, or on imports,
+which are always safe to repeat. For keys that were first used below cluster feature level 4, only requests that start a
+run are compared.
 
 ## Errors
 

@@ -117,6 +117,9 @@ class _LateVault:
     def open(self, name: str, sealed: bytes) -> str:
         return self._vault.open(name, sealed)
 
+    def digests(self, data: bytes) -> Sequence[bytes]:
+        return self._vault.digests(data)
+
 
 class Worker:
     """The parts of a worker."""

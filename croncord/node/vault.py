@@ -7,6 +7,7 @@ secret, which all nodes have and which is neither in the log nor in snapshots.
 
 import contextlib
 import hashlib
+import hmac
 import os
 from collections.abc import Sequence
 from typing import Final
@@ -19,6 +20,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from croncord.errors import StoreError
 
 _PURPOSE: Final = b"croncord secrets, 1"
+_DIGEST_PURPOSE: Final = b"croncord request digests, 1"
 _KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
 
@@ -30,6 +32,7 @@ class SecretVault:
         """Seal with the cluster secret; open also what was sealed with an accepted one."""
         keys = [_key(secret) for secret in (cluster_secret, *accepted)]
         self._ciphers = {_key_id(key): AESGCM(key) for key in keys}
+        self._digest_keys = [hmac.digest(key, _DIGEST_PURPOSE, "sha256") for key in keys]
         self.key_id = _key_id(keys[0])
         """Tells keys apart, and nothing of them."""
 
@@ -42,6 +45,10 @@ class SecretVault:
         nonce = os.urandom(_NONCE_BYTES)
         data = value.encode(errors="surrogateescape")
         return nonce + self._ciphers[self.key_id].encrypt(nonce, data, name.encode())
+
+    def digests(self, data: bytes) -> list[bytes]:
+        """Return a keyed digest of the data for each accepted key, the current key's first."""
+        return [hmac.digest(key, data, "sha256") for key in self._digest_keys]
 
     def open(self, name: str, sealed: bytes) -> str:
         """Return the value. Raises StoreError when it was sealed under another key or is damaged."""

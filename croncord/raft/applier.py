@@ -73,6 +73,10 @@ class Applier:
         self._waiting[request_id] = future
         return future
 
+    def applied_variant(self, request_id: bytes) -> bytes | None:
+        """Return the request ID or its variant, if one of them was applied."""
+        return self._requests.variant_of(request_id)
+
     def forget(self, request_id: bytes) -> None:
         """Nobody waits for this request any more."""
         self._waiting.pop(request_id, None)

@@ -228,6 +228,10 @@ class RaftReplica:
 
         looking.add_done_callback(tell)
 
+    def applied_variant(self, request_id: bytes) -> bytes | None:
+        """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
+        return self._applier.applied_variant(request_id)
+
     def own_term(self) -> int:
         """Return the term that this node leads in if its state is enough to decide from, else 0."""
         return self._engine.own_term(self._applier.applied_index) if self._failure is None else 0

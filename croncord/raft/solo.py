@@ -213,6 +213,10 @@ class SoloReplica:
             )
             store.write(meta, self._applier.capture())
 
+    def applied_variant(self, request_id: bytes) -> bytes | None:
+        """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
+        return self._applier.applied_variant(request_id)
+
     def own_term(self) -> int:
         """Return the term of this life: nobody else ever leads."""
         return self._log.term if self._running and self._writer is None else 0

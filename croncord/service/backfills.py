@@ -11,11 +11,13 @@ from croncord.domain.preview import iso_utc
 from croncord.domain.ticks import scheduled_values, ticks_after
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.service.caller import Caller
+from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.lookup import find_job
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, Time, View
 from croncord.state.backfill_apply import TICKS_MAX
 from croncord.state.backfill_commands import Backfill, CancelBackfill
+from croncord.state.state import ClusterState
 
 PARALLEL_MAX = 100
 
@@ -85,19 +87,21 @@ class BackfillService:
         values = tuple(scheduled_values(job, tick) for tick in found)
         token = secrets.token_hex(8)
         if idempotency_key:
-            token = hashlib.blake2b(idempotency_key.encode(), digest_size=8).hexdigest()
-        await self._state_client.propose(
-            lambda at: Backfill(
-                at=at,
-                by=caller.name,
-                job_id=job.id,
-                backfill_id=token,
-                ticks=found,
-                environments=values if any(values) else (),
-                max_parallel=max_parallel,
-                fire_dependents=fire_dependents,
+            request = [since, until, max_parallel, fire_dependents]
+            token = _id_for(self._state_client.state, job.id, idempotency_key, request)
+        with handling_repetition(enabled=bool(idempotency_key)):
+            await self._state_client.propose(
+                lambda at: Backfill(
+                    at=at,
+                    by=caller.name,
+                    job_id=job.id,
+                    backfill_id=token,
+                    ticks=found,
+                    environments=values if any(values) else (),
+                    max_parallel=max_parallel,
+                    fire_dependents=fire_dependents,
+                )
             )
-        )
         return self._find(job.id, token) or _view(job.name, token, 0, 0)
 
     async def list(self, caller: Caller, ref: str, *, stale: bool = False) -> Rows:
@@ -133,6 +137,24 @@ class BackfillService:
         running = sum(run.state is RunState.RUNNING for run in runs)
         ends = (iso_utc(times[0]), iso_utc(times[-1]))
         return _view(runs[0].job, backfill_id, len(runs) - running, running, ends)
+
+
+def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
+    """Return the backfill ID for an idempotency key. Raises Invalid if the request differs.
+
+    The ID begins with a digest of the key and ends with one of the request. Below feature level 4
+    it depends on the key alone, because a retry may reach an older node.
+    """
+    of_key = hashlib.blake2b(key.encode(), digest_size=8).hexdigest()
+    stem = of_key[:10]
+    of_both = stem + hashlib.blake2b(canonical(request), digest_size=3).hexdigest()
+    prefix = f"{job_id}/backfill:{stem}"
+    known = next((it for name, it in state.keys.items() if name.startswith(prefix)), None)
+    if known is None:
+        return of_both if state.level >= 4 else of_key
+    if known not in (of_key, of_both):
+        raise key_reused(f"backfill {known}")
+    return known
 
 
 def _view(

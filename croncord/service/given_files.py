@@ -18,6 +18,7 @@ from croncord.domain.run import GivenFiles, Run, RunFiles
 from croncord.errors import Conflict, CronCordError, OutcomeUnknown, StoreError, TooLarge
 from croncord.ports import LogKey, RunLogs
 from croncord.run_files import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
+from croncord.service.idempotency import note_content
 from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker
 
@@ -85,6 +86,7 @@ class GivenFilesService:
                     at = await self._logs.append(key, at, frames.add(piece))
             name = f"{parameter}/{file.name}"
             kept.append(KeptFile(name=name, size=size - begun, sha256=digest.hexdigest()))
+        note_content({file.name: file.sha256 for file in kept})
         listing = msgspec.json.encode(Listing(files=tuple(kept)))
         await self._logs.append(key, at, frames.add(listing) + frames.end())
         stored = await self._logs.close(key)
@@ -101,6 +103,13 @@ class GivenFilesService:
             files=RunFiles(count=len(kept), bytes=size, stored=stored),
             replicas=choose_replicas(key.run_id, self._name, up),
         )
+
+    async def checksums(self, given: GivenFiles | None) -> dict[str, str]:
+        """Return the SHA-256 of each stored input file, by `PARAMETER/NAME`."""
+        if given is None:
+            return {}
+        listing = await stored_files(self._logs, given).listing()
+        return {file.name: file.sha256 for file in listing.files}
 
     async def of_earlier(self, run: Run, spec: JobSpec, instead: Files) -> Files:
         """Return the files of an earlier run for which no other is given, as its job asks for them now.
@@ -124,6 +133,18 @@ class GivenFilesService:
             if parameter in wanted:
                 found[parameter] = GivenFile(name, stored.contents(file, at))
         return found
+
+
+async def read_checksums(files: Files) -> dict[str, str]:
+    """Consume files without storing them, and return what `GivenFilesService.checksums` would."""
+    found = {}
+    for parameter, file in files.items():
+        digest = hashlib.sha256()
+        async with aclosing(file.pieces) as pieces:
+            async for piece in pieces:
+                digest.update(piece)
+        found[f"{parameter}/{file.name}"] = digest.hexdigest()
+    return found
 
 
 def stored_files(logs: RunLogs, given: GivenFiles) -> StoredFiles:

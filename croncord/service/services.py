@@ -73,7 +73,7 @@ class Services:
         `freeze` has this node stand still for a drill. `peer_answers` are what other nodes say while
         this one hears no leader.
         """
-        state_client = StateClient(replica, clock)
+        state_client = StateClient(replica, clock, vault)
         self.name = name
         self.clock = clock
         self.replica = replica

@@ -6,7 +6,6 @@ one command; a refusal becomes an exception.
 """
 
 import functools
-import hashlib
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -31,9 +30,11 @@ from croncord.errors import (
     VersionChanged,
 )
 from croncord.pacing import checkpoint
+from croncord.ports import Vault
+from croncord.service.idempotency import RepeatableRequest, key_reused, repeatable
 from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_command
-from croncord.state.envelope import REQUEST_ID_BYTES
 from croncord.state.port import Replica
+from croncord.state.requests import with_content
 from croncord.state.state import ClusterState, Refusal
 
 _Given = ParamSpec("_Given")
@@ -67,28 +68,6 @@ _KINDS: Final[Mapping[str, type[CronCordError]]] = MappingProxyType(
 """What a refusal means that needs no hint."""
 
 
-class RepeatableRequest:
-    """A request that was given an idempotency key: its changes get ids that a repetition gets too."""
-
-    def __init__(self, identity: str) -> None:
-        """Take what tells this request from all others: who, what, and the key."""
-        self._identity = identity
-        self._changes = 0
-
-    def next_id(self) -> bytes:
-        """Return the id of the next change, in the order in which they are proposed."""
-        self._changes += 1
-        text = f"{self._identity}\x00{self._changes}"
-        return hashlib.blake2b(text.encode(errors="replace"), digest_size=REQUEST_ID_BYTES).digest()
-
-    def give_back(self) -> None:
-        """Have the last id given out again: its change was not made and never will be."""
-        self._changes -= 1
-
-
-repeatable: ContextVar[RepeatableRequest | None] = ContextVar("repeatable", default=None)
-"""Set by a door for a request that came with an idempotency key."""
-
 caller_check: ContextVar[Callable[[], None] | None] = ContextVar("caller_check", default=None)
 """Set by a door: raises when who asked may not do any more what they might when the request came."""
 
@@ -107,7 +86,8 @@ caller_address: ContextVar[str] = ContextVar("caller_address", default="")
 class StateClient:
     """The replica and the clock, as the services use them."""
 
-    def __init__(self, replica: Replica, clock: Clock) -> None:
+    def __init__(self, replica: Replica, clock: Clock, vault: Vault | None = None) -> None:
+        self._vault = vault
         self.replica = replica
         self.clock = clock
 
@@ -173,7 +153,7 @@ class StateClient:
             command = msgspec.structs.replace(build(self.now()), address=caller_address.get())
             if len(encode_command(command)) > COMMAND_BYTES_MAX:
                 raise Invalid([FieldError("", "the change is too large to replicate")])
-            request_id = None if request is None else request.next_id()
+            request_id = None if request is None else self._request_id(request)
             try:
                 outcome = await self.replica.propose(
                     command, request_id=request_id, own_term=own_term
@@ -188,6 +168,21 @@ class StateClient:
             if refusal.code != "behind" or self.clock.monotonic() >= give_up_at:
                 raise _refused(refusal)
             await self.clock.sleep(_RETRY_SECONDS)
+
+    def _request_id(self, request: RepeatableRequest) -> bytes:
+        """Return the ID for the next change. Raises Invalid if the key was used with other content.
+
+        Below feature level 4 the ID ignores the content, because a retry may reach an older node.
+        """
+        plain = request.next_id()
+        digests = self._vault.digests(request.content.digest()) if self._vault else ()
+        variants = [with_content(plain, digest) for digest in digests]
+        applied = self.replica.applied_variant(plain)
+        if applied is None:
+            return variants[0] if variants and self.state.level >= 4 else plain
+        if applied not in (plain, *variants):
+            raise key_reused()
+        return applied
 
     def _has_just_read(self) -> bool:
         check, asked_at = _own_read.get() or (None, self.clock.now())

@@ -119,6 +119,9 @@ class AgreedState(Protocol):
 class Replica(AgreedState, Protocol):
     """A member's copy of all that is agreed."""
 
+    def applied_variant(self, request_id: bytes) -> bytes | None:
+        """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
+
     def own_term(self) -> int:
         """Return the term that this node leads in if its state is enough to decide from, else 0.
 

@@ -14,6 +14,21 @@ OUTCOMES_KEPT = 4096
 OUTCOME_BYTES_KEPT = 8 * 1024 * 1024
 """Outcomes are forgotten sooner than ids: a repetition that comes later still changes nothing."""
 
+_MARK = b"\xffk"
+_STEM_BYTES = 10
+
+
+def with_content(request_id: bytes, digest: bytes) -> bytes:
+    """Return a variant of an ID that also identifies the request's content.
+
+    All variants of an ID begin with the same stem, by which `AppliedRequests.variant_of` finds them.
+    """
+    return (_stem(request_id) + digest)[: len(request_id)]
+
+
+def _stem(request_id: bytes) -> bytes:
+    return (_MARK + request_id)[:_STEM_BYTES]
+
 
 class AppliedRequests:
     """The newest request ids that were applied, oldest first, and the newest outcomes."""
@@ -27,6 +42,7 @@ class AppliedRequests:
         # To find its first key, a dict passes over all that were deleted before it.
         self._applied_in_order = deque(self._applied)
         self._outcomes_in_order = deque(self._outcomes)
+        self._variants = {it[:_STEM_BYTES]: it for it in self._applied if it.startswith(_MARK)}
 
     def note(self, request_id: bytes) -> bool:
         """Remember an id; False when it was applied before."""
@@ -34,9 +50,18 @@ class AppliedRequests:
             return False
         self._applied[request_id] = None
         self._applied_in_order.append(request_id)
+        if request_id.startswith(_MARK):
+            self._variants[request_id[:_STEM_BYTES]] = request_id
         if len(self._applied) > REQUESTS_KEPT:
-            del self._applied[self._applied_in_order.popleft()]
+            oldest = self._applied_in_order.popleft()
+            del self._applied[oldest]
+            if self._variants.get(oldest[:_STEM_BYTES]) == oldest:
+                del self._variants[oldest[:_STEM_BYTES]]
         return True
+
+    def variant_of(self, request_id: bytes) -> bytes | None:
+        """Return the ID if it was applied, else its newest applied variant; see `with_content`."""
+        return request_id if request_id in self._applied else self._variants.get(_stem(request_id))
 
     def remember(self, request_id: bytes, outcome: bytes) -> None:
         """Keep what came of a request that was just noted; the oldest outcomes are forgotten."""

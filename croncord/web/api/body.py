@@ -7,6 +7,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.errors import Malformed, TooLarge
+from croncord.service.idempotency import note_content
 from croncord.web.errors import UnsupportedMedia
 
 JSON_BYTES_MAX = 2 * 1024 * 1024
@@ -16,6 +17,12 @@ _JSON_TYPES = ("application/json", "application/merge-patch+json")
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
     """Return the body. Raises TooLarge, naming the limit, and Malformed when it never arrives."""
+    data = await _receive(request, at_most=at_most, what=what)
+    note_content(data)
+    return data
+
+
+async def _receive(request: web.Request, *, at_most: int, what: str) -> bytes:
     if request.content_length is not None and request.content_length > at_most:
         raise _too_large(what, at_most)
     try:
@@ -39,7 +46,7 @@ async def read_object(
     """
     if at_most > JSON_BYTES_MAX:
         request = request.clone(client_max_size=at_most)
-    data = await read_bytes(request, at_most=at_most, what="the JSON body")
+    data = await _receive(request, at_most=at_most, what="the JSON body")
     if not data and optional:
         return {}
     if request.content_type not in _JSON_TYPES:
@@ -47,7 +54,10 @@ async def read_object(
             f"the request body has the content type {request.content_type!r}, not JSON",
             hint="Send `Content-Type: application/json`.",
         )
-    return object_in(data)
+    fields = object_in(data)
+    if fields:
+        note_content(fields)
+    return fields
 
 
 def object_in(data: bytes | str) -> dict[str, Any]:

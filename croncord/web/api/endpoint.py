@@ -16,7 +16,7 @@ from croncord.domain.fields import read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
 from croncord.service import Caller, Services
-from croncord.service.state_client import RepeatableRequest, repeatable
+from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
 from croncord.web import auth
 from croncord.web.api.body import JSON_BYTES_MAX, read_object
 from croncord.web.parts import SERVICES
@@ -26,6 +26,7 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 Method = Literal["GET", "POST", "PUT", "PATCH", "DELETE"]
 KEY_CHARACTERS_MAX = 128
+_CONDITIONS = ("If-Match", "If-None-Match")
 _PLUS_LOST = re.compile(r"T\d\d:\d\d[\d:.]* \d\d:\d\d$")
 
 
@@ -106,6 +107,7 @@ class Endpoint:
         call = Call(request, request.app[SERVICES], query)
         token = repeatable.set(_repeatable(request))
         try:
+            note_content([ascii(request.headers.get(name)) for name in _CONDITIONS])
             return await self.handler(call)
         finally:
             repeatable.reset(token)

@@ -6,6 +6,7 @@ from croncord.domain.fields import read_fields
 from croncord.domain.model import Value
 from croncord.domain.parameters import JSON_FIELD
 from croncord.service.given_files import Files
+from croncord.service.idempotency import note_content
 from croncord.web import auth
 from croncord.web.api.body import object_in
 from croncord.web.api.endpoint import Call
@@ -28,4 +29,5 @@ async def read_start(call: Call[Any], kind: type[B]) -> tuple[B, Files]:
         values = {it: text for it, text in form.items() if isinstance(text, str)}
         typed = {it: text for it, text in values.items() if it not in _NO_VALUES}
         fields["parameters"] = {**given, **typed}
+    note_content(fields)
     return read_fields(kind, fields), files_of(form)

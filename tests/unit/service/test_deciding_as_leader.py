@@ -4,7 +4,7 @@ import pytest
 from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import LeaderChanged, NotFound
-from croncord.service.state_client import RepeatableRequest, repeatable
+from croncord.service.idempotency import RepeatableRequest, repeatable
 from croncord.state.commands import TriggerRun
 
 
@@ -33,7 +33,8 @@ async def test_a_run_is_asked_for_again_once(office, proposals):
     run = await office.services.jobs.run(OPERATOR, "load")
     assert list(office.replica.state.open_runs) == [run["id"]]
     # Under one id, so that who repeats the request gets the same run.
-    same_id = RepeatableRequest("somebody's key").next_id()
+    same_id = office.replica.applied_variant(RepeatableRequest("somebody's key").next_id())
+    assert same_id is not None
     assert proposals == [(office.replica.own_term(), same_id)] * 2
 
 
