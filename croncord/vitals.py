@@ -39,6 +39,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """False of a voter that neither votes nor counts now: its disk lost something, or takes no writes."""
     clock_offset_ms: int | None = None
     """Its machine's clock minus the leader's time, measured both ways; None of an older release."""
+    is_caught_up: bool = False
+    """Whether it has sorted out which runs its previous process may have started."""
     member: str = ""
     """Of a worker: the member that it is connected to."""
     workers: tuple["Vitals", ...] = ()

@@ -346,6 +346,7 @@ class Daemon(BackgroundParts):
             book=self._book,
             peers=self._peers,
             measure=self._workers.added_to(probe.measure),
+            is_caught_up=agent.is_caught_up,
         )
         self._in_background("reporter", reporter.run())
         self._peer_check = PeerCheck(

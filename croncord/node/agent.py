@@ -117,6 +117,13 @@ class Agent:
         self._is_caught_up = False
         self._is_draining = False
 
+    def is_caught_up(self) -> bool:
+        """Whether the leader may claim runs for this node.
+
+        Before that, the node cannot distinguish such a run from one that it started before a reboot.
+        """
+        return self._is_caught_up
+
     async def run(self) -> None:
         """Take care of this node's runs for ever; cancel to stop. Scripts go on then."""
         self._spawn(self._results.run())

@@ -142,6 +142,12 @@ class NodeReports:
         """Nodes that can hold runs to `limits.cpu_percent`."""
         return frozenset(name for name, (_, seen) in self._latest.items() if seen.vitals.holds_cpu)
 
+    def caught_up(self) -> frozenset[str]:
+        """Nodes that have reported that the leader may claim runs for them."""
+        return frozenset(
+            name for name, (_, seen) in self._latest.items() if seen.vitals.is_caught_up
+        )
+
     def members_of_workers(self) -> dict[str, str]:
         """Return the members that workers are connected to."""
         seen = {name: report.vitals.member for name, (_, report) in self._latest.items()}

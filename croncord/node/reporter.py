@@ -8,6 +8,8 @@ import contextlib
 import logging
 from collections.abc import Callable
 
+import msgspec
+
 from croncord.clock import Clock
 from croncord.errors import CronCordError
 from croncord.node.node_reports import NodeReports
@@ -33,6 +35,7 @@ class Reporter:
         book: NodeReports,
         peers: Peers | None,
         measure: Callable[[int, int], Vitals],
+        is_caught_up: Callable[[], bool],
     ) -> None:
         """`measure` takes the runs in hand and the applied index; `peers` is None when alone."""
         self._name = name
@@ -41,6 +44,7 @@ class Reporter:
         self._book = book
         self._peers = peers
         self._measure = measure
+        self._is_caught_up = is_caught_up
         self._reached_leader = True
         self._told: str | None = None
         """The leader that was reported to last."""
@@ -81,6 +85,7 @@ class Reporter:
         self._told = status.leader or (self._told if status.refusal else None)
         state = self._replica.state
         vitals = self._measure(state.load_of(self._name), status.applied_index)
+        vitals = msgspec.structs.replace(vitals, is_caught_up=self._is_caught_up())
         if status.role == "leader":
             self._book.record(vitals)
             return

@@ -199,8 +199,10 @@ class Dispatcher:
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
             return ()
-        answering = self._replica.answering()
-        facts = msgspec.structs.replace(self._facts(status), answering=answering)
+        facts = self._facts(status)
+        # The last report of a quiet node may be from before its reboot.
+        ready = self._node_reports.caught_up() - facts.quiet
+        facts = msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
         return assign_along(self._replica.state, asked, facts, self._limits)
 
     async def _hear_others(self) -> None:

@@ -42,7 +42,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     holding_cpu: frozenset[str] = frozenset()
     """Nodes that can hold runs to `limits.cpu_percent`, as far as they have reported."""
     answering: frozenset[str] = frozenset()
-    """Members that answered just now."""
+    """Members that answered just now and have finished starting up."""
     members_of_workers: Mapping[str, str] = {}
     """The members that workers are connected to."""
     led_since: datetime | None = None

@@ -245,6 +245,7 @@ class SimulatedNode:
             book=self.book,
             peers=peers,
             measure=self._measure,
+            is_caught_up=self.agent.is_caught_up,
         )
         filler = LedgerFiller(
             self.ledger,

@@ -67,6 +67,7 @@ async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(mo
         book=NodeReports(clock),
         peers=mailbox,
         measure=measure,
+        is_caught_up=lambda: True,
     )
     reporting = asyncio.create_task(reporter.run())
     assert await mailbox.asked.get() == "http://n1"

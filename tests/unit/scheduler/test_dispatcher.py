@@ -2,7 +2,9 @@
 
 import asyncio
 
-from builders import node
+import msgspec
+import pytest
+from builders import node, vitals
 from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import SystemClock
@@ -11,7 +13,7 @@ from croncord.domain.model import JobSpec
 from croncord.node.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import Dispatcher
-from croncord.state.commands import AssignRuns, PutJob, PutNode, TriggerRun
+from croncord.state.commands import AssignRuns, ClaimRuns, PutJob, PutNode, TriggerRun
 
 
 async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():
@@ -58,4 +60,27 @@ async def test_a_dispatcher_assigns_along_with_a_request_until_it_is_stopped():
     assert isinstance(assigned, AssignRuns)
     assert assigned.term == replica.status().term
     assert replica.what_follows(asked) == ()
+    await replica.stop()
+
+
+@pytest.mark.parametrize("is_caught_up", [False, True])
+async def test_the_leader_claims_for_a_node_only_after_the_node_has_caught_up(is_caught_up):
+    """A starting node would mark such a run as lost: it may have started it before a reboot."""
+    replica, clock = AskingReplica("n1"), ClusterClock(SystemClock())
+    await replica.start()
+    reports = NodeReports(clock)
+    dispatcher = Dispatcher(name="n1", replica=replica, clock=clock, node_reports=reports)
+    now, spec = clock.now(), JobSpec(name="job", script="true")
+    await replica.propose(PutNode(at=now, node=node("n1")))
+    await replica.propose(PutJob(at=now, job_id="job", spec=spec, next_due=None))
+    replica.state.level = 3
+    asked = TriggerRun(at=now, job_id="job", run_id="run")
+    deciding = asyncio.create_task(dispatcher.run())
+    await asyncio.sleep(0)
+    await eventually(lambda: replica.what_follows(asked))
+    reports.record(msgspec.structs.replace(vitals("n1", now), is_caught_up=is_caught_up))
+    kinds = [type(command) for command in replica.what_follows(asked)]
+    deciding.cancel()
+    await asyncio.wait([deciding])
+    assert kinds == ([AssignRuns, ClaimRuns] if is_caught_up else [AssignRuns])
     await replica.stop()
