@@ -96,6 +96,8 @@ class JobAddress(Value, frozen=True, kw_only=True):
     used_at: Instant | None = None
     begun_at: Instant | None = None
     """When a run elsewhere began whose end was not reported yet."""
+    respect_pauses: Annotated[bool, since(4)] = False
+    """Whether pauses, calendars and the job's start and end dates stop this webhook."""
 
 
 class Account(Value, frozen=True, kw_only=True):

@@ -88,6 +88,11 @@ FIELDS: Final = (
         "what", "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
         (("none", "Not required"), ("operator", "By another operator"), ("admin", "By another admin")),
     ),
+    JobField(
+        "approve_in_workflow", "Approval in workflows", "--approve-in-workflow", "",
+        "also require approval when an upstream job starts this job", "what",
+        "Also require approval when an upstream job starts this job",
+    ),
     JobField("target.nodes", "Nodes", "--node", "NAME", "node that may run the job; repeatable; default: any"),
     JobField(
         "target.labels", "Labels", "--label", "KEY=VALUE", "label that the node must have; repeatable",

@@ -29,8 +29,8 @@ FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
 
 
 def since(level: int, *values: str) -> msgspec.Meta:
-    """Mark a field, or some values of one, as unknown to nodes below a level."""
-    return msgspec.Meta(extra={"level": level, "values": values})
+    """Mark a field, or some values of one, as unknown to nodes below a level. Marks can be combined."""
+    return msgspec.Meta(extra={f"since_{level}": (level, values)})
 
 
 def reworded(level: int, text: str, *, before: str) -> str:
@@ -42,8 +42,10 @@ def reworded(level: int, text: str, *, before: str) -> str:
     return text if level >= 4 else before
 
 
-_Marked = tuple[str, Any, int, tuple[str, ...]]
-"""A field that may need a level, or hold structs with such fields: name, default, level, values."""
+_Marks = tuple[tuple[int, tuple[str, ...]], ...]
+"""Levels, each with the values that need it; without values, the field itself needs it."""
+_Marked = tuple[str, Any, _Marks]
+"""A field that may need a level, or hold structs with such fields: name, default, marks."""
 
 
 def needed_level(value: object) -> int:
@@ -52,13 +54,13 @@ def needed_level(value: object) -> int:
         return max(map(needed_level, value), default=1)
     kind: type = type(value)
     needed, fields = _levels(kind)
-    for name, default, level, values in fields:
+    for name, default, marks in fields:
         held = getattr(value, name)
         if held is default or held == default:
             continue
-        if level > needed:
-            told = held if isinstance(held, tuple) else (held,)
-            if not values or any(item in values for item in told):
+        items = held if isinstance(held, tuple) else (held,)
+        for level, values in marks:
+            if level > needed and (not values or any(item in values for item in items)):
                 needed = level
         needed = max(needed, needed_level(held))
     return needed
@@ -69,9 +71,9 @@ def drop_unset(value: msgspec.Struct, fields: dict[str, Any]) -> None:
 
     Programs of the first release refuse a job with a field that they do not know.
     """
-    for name, default, level, values in _levels(type(value))[1]:
+    for name, default, marks in _levels(type(value))[1]:
         held = getattr(value, name)
-        if level > 1 and not values and held == default:
+        if any(not values for _, values in marks) and held == default:
             del fields[name]
         elif isinstance(held, msgspec.Struct):
             drop_unset(held, fields[name])
@@ -86,9 +88,9 @@ def _levels(kind: type) -> tuple[int, tuple[_Marked, ...]]:
     assert isinstance(described, inspect.StructType)
     fields = []
     for field in described.fields:
-        level, values = _mark(field.type)
-        if level > 1 or any(_levels(cls) != (1, ()) for cls in structs_in(field.type)):
-            fields.append((field.name, _default(field), level, values))
+        marks = _marks(field.type)
+        if marks or any(_levels(cls) != (1, ()) for cls in structs_in(field.type)):
+            fields.append((field.name, _default(field), marks))
     return getattr(kind, "needs_level", 1), tuple(fields)
 
 
@@ -97,10 +99,9 @@ def _default(field: inspect.Field) -> Any:
     return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
 
-def _mark(kind: inspect.Type) -> tuple[int, tuple[str, ...]]:
-    if isinstance(kind, inspect.Metadata) and kind.extra is not None:
-        return kind.extra.get("level", 1), kind.extra.get("values", ())
-    return 1, ()
+def _marks(kind: inspect.Type) -> _Marks:
+    extra = kind.extra if isinstance(kind, inspect.Metadata) else None
+    return tuple(mark for key, mark in (extra or {}).items() if key.startswith("since_"))
 
 
 def structs_in(kind: inspect.Type) -> list[type]:

@@ -153,9 +153,12 @@ class Reason(StrEnum):
     that of a tick but says when that was. Since level 2."""
     REFUSED = "refused"
     """Somebody was asked to approve it, and did not. Since level 2."""
+    OUTSIDE_DATES = "outside_dates"
+    """Before the job's `start_at` or after its `end_at`. Since level 4."""
 
 
-_NEWER = since(2, "clock_set_back", "refused")
-KnownReason = Annotated[Reason, _NEWER]
+_SINCE_2 = since(2, "clock_set_back", "refused")
+_SINCE_4 = since(4, "outside_dates")
+KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
 """A reason as a field of what is agreed."""
-MaybeReason = Annotated[Reason | None, _NEWER]
+MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]

@@ -282,6 +282,8 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """What is asked for when somebody starts it; its other runs take the defaults."""
     approver: Annotated[Approver, since(2)] = "none"
     """Who has to approve a run that somebody else started by hand; see `croncord.state.approvals_apply`."""
+    approve_in_workflow: Annotated[bool, since(4)] = False
+    """Whether `approver` also applies when an upstream job starts it."""
 
     def usual_values(self) -> dict[str, str]:
         """Return the parameters as its runs have them that nobody is asked about."""

@@ -74,6 +74,10 @@ class Messages(Value, frozen=True, kw_only=True):
     """The last ones."""
     outputs: dict[str, str] = msgspec.field(default_factory=dict)
     """Passed on to the runs of jobs that run after this one."""
+    sealed_outputs: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
+    """The encrypted true values of the outputs that masking changed."""
+    rejected_outputs: Annotated[dict[str, str], since(4)] = msgspec.field(default_factory=dict)
+    """Outputs that were not accepted, each with the cause."""
 
 
 class Kill(Value, frozen=True, kw_only=True):
@@ -146,6 +150,22 @@ class GivenSecret(Value, frozen=True, kw_only=True):
     sealed: bytes
 
 
+class Inherited(Value, frozen=True, kw_only=True):
+    """What a step takes over from the earlier steps of its workflow run."""
+
+    values: dict[str, str] = msgspec.field(default_factory=dict)
+    """Their parameters, including those that this step does not declare but a later one may."""
+    lane: str = ""
+    """Identifies the path that led to this run, where a job runs several times in one workflow run.
+    A rerun of any step on that path leads to a run in the same lane."""
+    is_backfill: bool = False
+    started_by: str = ""
+    """The user who started the workflow run, and therefore cannot approve its steps."""
+
+
+NOTHING_INHERITED: Final = Inherited()
+
+
 class Run(Value, frozen=True, kw_only=True):
     """One row of the launch ledger."""
 
@@ -178,6 +198,11 @@ class Run(Value, frozen=True, kw_only=True):
     """The runs of all jobs that it waited for, if it waited for several: `after_mode` all."""
     flow: Annotated[str, since(2)] = ""
     """The run that began the flow it belongs to; empty for that one, and for runs of level 1."""
+    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
+    rerun_of: Annotated[str, since(4)] = ""
+    """The run that this one repeats and supersedes."""
+    respects_pauses: Annotated[bool, since(4)] = False
+    """Whether the webhook that started it has that option."""
     fire_dependents: bool = True
     """Whether jobs that run after this one do so when this run ends."""
     backfill: str = ""
@@ -260,6 +285,16 @@ class Run(Value, frozen=True, kw_only=True):
         return asked and self.state is RunState.PENDING
 
 
+class StepEnd(Value, frozen=True, kw_only=True):
+    """The end of one run that a join waits for."""
+
+    run: str
+    lane: str = ""
+    target: str = ""
+    result: Literal["success", "failure", "skipped"]
+    decided_at: datetime | None = None
+
+
 class FlowEnd(Value, frozen=True, kw_only=True):
     """How a job that others wait for ended in a flow."""
 
@@ -267,6 +302,8 @@ class FlowEnd(Value, frozen=True, kw_only=True):
     """Its last run that ended."""
     failed: dict[str, str] = msgspec.field(default_factory=dict)
     """Targets whose last run did not succeed, with that run; an empty one for any node."""
+    steps: Annotated[tuple[StepEnd, ...], since(4)] = ()
+    """The newest run of each lane and node. Replaces `failed`."""
 
 
 class Flow(Value, frozen=True, kw_only=True):
@@ -276,6 +313,8 @@ class Flow(Value, frozen=True, kw_only=True):
     """By job id."""
     decided: tuple[str, ...] = ()
     """Ids of those jobs that were started or skipped in it: that happens once."""
+    waiting: Annotated[tuple[str, ...], since(4)] = ()
+    """Ids of the joins that wait only because a step further upstream is active."""
 
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

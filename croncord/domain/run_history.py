@@ -281,14 +281,13 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.PAUSED: _plain("the job was paused"),
         Reason.CLUSTER_PAUSED: _plain("the cluster was paused"),
         Reason.CALENDAR: _plain("a calendar of the job does not allow this time"),
+        Reason.OUTSIDE_DATES: _plain("the time is outside the job's start and end dates"),
         Reason.DST_GAP: _plain("a daylight saving change skipped this time"),
         Reason.DST_REPEAT: _plain(
             "a daylight saving change repeated this time, and only the first occurrence counts"
         ),
-        Reason.QUEUE_FULL: _plain(
-            "the job already had as many queued runs as its concurrency policy allows"
-        ),
-        Reason.LOCK_HELD: _plain("another run holds a lock that the job needs"),
+        Reason.QUEUE_FULL: _plain("the job already had the maximum number of queued runs"),
+        Reason.LOCK_HELD: _plain("the job could not get a lock that it needs"),
         Reason.REPLACED: _plain(
             "a newer run replaced it, because the concurrency policy is replace"
         ),
@@ -337,6 +336,7 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.PAUSED: "paused",
         Reason.CLUSTER_PAUSED: "cluster pause",
         Reason.CALENDAR: "calendars",
+        Reason.OUTSIDE_DATES: "start_at and end_at",
         Reason.DST_GAP: "dst",
         Reason.DST_REPEAT: "dst",
         Reason.QUEUE_FULL: "overlap",

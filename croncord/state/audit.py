@@ -35,7 +35,7 @@ _TOLD_FIELDS = frozenset(
         *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),
         *("overlap", "delivery", "timeout_seconds", "paused", "calendars", "locks", "secrets"),
         *("pause_after_failures", "jitter_seconds", "working_directory", "expect_within_seconds"),
-        *("must_end_by", "approver"),
+        *("must_end_by", "approver", "approve_in_workflow"),
     }
 )
 """Fields of a job whose values are told; of the others only that they changed."""

@@ -95,6 +95,8 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     run_at: Annotated[Instant | None, since(2)] = None
     """Not now, but then."""
     given: Annotated[GivenFiles | None, since(2)] = None
+    request_digest: Annotated[str, since(4)] = ""
+    """Identifies the request: a known idempotency key with another digest is refused."""
 
 
 class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):

@@ -7,7 +7,7 @@ together and knows no command; what commands mean is in `jobs_apply`, `runs_appl
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType
 from typing import Any, TypeVar
@@ -121,6 +121,7 @@ class ClusterState(NotifyTables):
         self.last_states: Counter[str] = Counter()
         self._by_job: dict[tuple[str, str], dict[str, Run]] = {}
         self._by_node: dict[str, dict[str, Run]] = {}
+        self._by_flow: dict[str, dict[str, Run]] = {}
         self._queued: dict[str, Run] = {}
         self._filed: dict[str, str] = {}
         """Ids of recent rows to those of their jobs."""
@@ -197,6 +198,10 @@ class ClusterState(NotifyTables):
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
         """Open runs of a job; with a target only those that are for that node."""
         return list(self._by_job.get((job_id, target), {}).values())
+
+    def runs_of_flow(self, flow_id: str) -> Collection[Run]:
+        """Active runs of a workflow run."""
+        return self._by_flow.get(flow_id, {}).values()
 
     def runs_of_node(self, name: str) -> list[Run]:
         """Open runs that are assigned to a node."""
@@ -415,6 +420,7 @@ class ClusterState(NotifyTables):
         ticks = ((job.next_due, job.id) for job in self.jobs.values() if job.next_due is not None)
         self._due = SortedList(ticks)
         self._by_job, self._by_node, self._queued, self._held = {}, {}, {}, {}
+        self._by_flow = {}
         for run in self.open_runs.values():
             self._index(run)
         self._filed = {row.id: id_ for id_, rows in self.recent.items() for row in rows}
@@ -434,6 +440,7 @@ class ClusterState(NotifyTables):
         assert self._after == fresh._after, "dependents are indexed"
         assert self._by_job == fresh._by_job, "open runs are indexed by job"
         assert self._by_node == fresh._by_node, "open runs are indexed by node"
+        assert self._by_flow == fresh._by_flow, "open runs are indexed by workflow run"
         assert self._queued == fresh._queued, "waiting runs are indexed"
         assert self._held == fresh._held, "held locks are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"
@@ -465,6 +472,7 @@ class ClusterState(NotifyTables):
                 del self._after[name]
 
     def _index(self, run: Run) -> None:
+        self._by_flow.setdefault(run.flow_id, {})[run.id] = run
         for target in {"", run.target}:
             self._by_job.setdefault((run.job_id, target), {})[run.id] = run
         if run.node is not None:
@@ -482,6 +490,7 @@ class ClusterState(NotifyTables):
             _drop(self._held, name, run.id)
         for target in {"", run.target}:
             _drop(self._by_job, (run.job_id, target), run.id)
+        _drop(self._by_flow, run.flow_id, run.id)
         _drop(self._by_node, run.node, run.id)
 
 

@@ -67,6 +67,7 @@ REASONS = MappingProxyType(
         "paused": "the job was paused",
         "cluster_paused": "the cluster was paused",
         "calendar": "blocked by a calendar",
+        "outside_dates": "outside the job's start and end dates",
         "dst_gap": "a daylight saving change skipped that time",
         "dst_repeat": "a daylight saving change repeated that time",
         "lock_held": "another run held the lock",

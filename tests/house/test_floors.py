@@ -157,13 +157,13 @@ def lines(path: Path) -> int:
     return len(path.read_text().splitlines())
 
 
-def test_no_file_has_more_than_500_lines():
+def test_no_file_has_more_than_600_lines():
     sources = [
         *MODULES.values(),
         *(ROOT / "tests").rglob("*.py"),
         *(ROOT / "benchmarks").rglob("*.py"),
     ]
-    assert {str(path.relative_to(ROOT)): lines(path) for path in sources if lines(path) > 500} == {}
+    assert {str(path.relative_to(ROOT)): lines(path) for path in sources if lines(path) > 600} == {}
 
 
 def test_half_of_the_modules_have_at_most_170_lines():

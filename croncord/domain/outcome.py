@@ -1,0 +1,280 @@
+"""The outcome of a run, of a job's runs on all nodes, of a workflow run and of a job. Pure.
+
+Success means that everything that had to run did run and succeeded. Run ids sort by nominal time and
+then by a digest, so they say nothing about the order of events.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import datetime
+from graphlib import TopologicalSorter
+from typing import Final, Literal, NamedTuple
+
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import Job
+from croncord.domain.run import Run
+
+Result = Literal["success", "failure", "skipped"]
+WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
+StepResult = Literal["open", "success", "failure", "skipped", "not_needed", "not_run"]
+"""`not_needed`: its condition was not met. `not_run`: it had to run and has no run."""
+
+FAILED_STATES: Final = (
+    RunState.FAILED,
+    RunState.TIMED_OUT,
+    RunState.LOST,
+    RunState.KILLED,
+    RunState.MISSED,
+)
+WORST_FIRST: Final = (
+    RunState.RUNNING,
+    RunState.PENDING,
+    *FAILED_STATES,
+    RunState.SKIPPED,
+    RunState.SUCCEEDED,
+)
+_NAMED: Final = 3
+
+
+def result_of(run: Run) -> Result:
+    """Return how a finished run counts for the jobs that depend on it."""
+    if run.state in FAILED_STATES or run.reason is Reason.DEPENDENCY_FAILED:
+        return "failure"
+    return "success" if run.state is RunState.SUCCEEDED else "skipped"
+
+
+def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
+    """Return a sort key for the order in which runs were created."""
+    return run.decided_at, run.is_open, bool(run.rerun_of), run.fence
+
+
+def current_runs(runs: Iterable[Run]) -> list[Run]:
+    """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first."""
+    ordered = sorted(runs, key=event_order)
+    newest = {run.id for run in _newest(ordered)}
+    downstream: dict[str, list[str]] = {}
+    for run in ordered:
+        for upstream in run.joined or (run.upstream,):
+            downstream.setdefault(upstream, []).append(run.id)
+    stale: set[str] = set()
+    todo = [run.id for run in ordered if run.id not in newest]
+    while todo:
+        found = set(downstream.get(todo.pop(), ())) - stale
+        stale |= found
+        todo += found
+    return _newest([run for run in ordered if run.id not in stale])
+
+
+def _newest(ordered: Sequence[Run]) -> list[Run]:
+    """Return the last run of each lane and node. A run for no particular node stands for all."""
+    lanes: dict[tuple[str, str, str], dict[str, str]] = {}
+    for run in ordered:
+        lane = lanes.setdefault((run.job_id, run.flow_id, run.inherited.lane), {})
+        if not run.target or "" in lane:
+            lane.clear()
+        lane[run.target] = run.id
+    kept = {run_id for lane in lanes.values() for run_id in lane.values()}
+    return [run for run in ordered if run.id in kept]
+
+
+class GroupOutcome(NamedTuple):
+    """The outcome of a job's runs in one workflow run, such as those on all nodes for one due time."""
+
+    run: Run
+    """The run that decides it: an active one, else the worst."""
+    runs: tuple[Run, ...]
+    """The current runs, oldest first."""
+
+    @property
+    def state(self) -> RunState:
+        """An active state, else the worst."""
+        return self.run.state
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a run is queued or running."""
+        return self.run.is_open
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether all runs succeeded."""
+        return self.state is RunState.SUCCEEDED
+
+    @property
+    def text(self) -> str:
+        """For example "failed on 1 of 4 nodes"; only the state for a single run."""
+        state, total = self.state.replace("_", " "), len(self.runs)
+        if total == 1:
+            return state
+        count = sum(run.state is self.state for run in self.runs)
+        if len({run.target for run in self.runs if run.target}) == total:
+            return f"{state} on {count} of {total} nodes"
+        return f"{state} in {count} of {total} runs"
+
+
+def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
+    """Return the outcome of one or more runs of one job."""
+    current = current_runs(runs)
+    return GroupOutcome(min(reversed(current), key=_severity), tuple(current))
+
+
+def _severity(run: Run) -> tuple[int, bool]:
+    return WORST_FIRST.index(run.state), result_of(run) != "failure"
+
+
+def job_outcome(runs: Collection[Run]) -> GroupOutcome | None:
+    """Return the outcome of the newest due time among a job's runs; None without runs."""
+    if not runs:
+        return None
+    last = max(runs, key=lambda run: (run.nominal_time, event_order(run)))
+    return group_outcome(run for run in runs if run.flow_id == last.flow_id)
+
+
+class StepOutcome(NamedTuple):
+    """One job's part in a workflow run."""
+
+    job_id: str
+    job: str
+    result: StepResult
+    group: GroupOutcome | None
+    """None without a current run."""
+    text: str
+    """What it waits for, or why it did not start."""
+
+
+class WorkflowOutcome(NamedTuple):
+    """The outcome of a workflow run."""
+
+    steps: tuple[StepOutcome, ...]
+    """Each after the steps that it depends on."""
+
+    @property
+    def state(self) -> WorkflowState:
+        """`incomplete` when nothing failed, but a step that had to run was skipped or never started."""
+        results = {step.result for step in self.steps}
+        if "open" in results:
+            return "running"
+        if "failure" in results:
+            return "failed"
+        return "incomplete" if results & {"skipped", "not_run"} else "succeeded"
+
+    @property
+    def text(self) -> str:
+        """For example "2 of 5 steps succeeded". Names no job."""
+        needed = [step for step in self.steps if step.result != "not_needed"]
+        done = sum(step.result == "success" for step in needed)
+        text = f"{done} of {len(needed)} step{'' if len(needed) == 1 else 's'} succeeded"
+        spare = len(self.steps) - len(needed)
+        return f"{text}, {spare} not needed" if spare else text
+
+
+def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> WorkflowOutcome:
+    """Return the outcome of a workflow run from its runs and, by id, the jobs that can be its steps."""
+    by_job: dict[str, list[Run]] = {}
+    for run in current_runs(runs):
+        by_job.setdefault(run.job_id, []).append(run)
+    ids = {job.name: job.id for job in jobs.values()}
+    graph = {
+        job.id: [ids[entry.job] for entry in job.spec.after if entry.job in ids]
+        for job in jobs.values()
+    }
+    steps: list[StepOutcome] = []
+    by_name: dict[str, StepOutcome] = {}
+    for job_id in TopologicalSorter({**dict.fromkeys(by_job, ()), **graph}).static_order():
+        job = jobs.get(job_id)
+        if job_id in by_job:
+            step = _step_with_runs(job, group_outcome(by_job[job_id]), by_name)
+        else:
+            step = _step_without_run(jobs[job_id], by_name)
+        steps.append(step)
+        if job is not None:
+            by_name[job.name] = step
+    return WorkflowOutcome(tuple(steps))
+
+
+def _step_with_runs(
+    job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
+) -> StepOutcome:
+    run = group.run
+    result: StepResult = "open" if group.is_open else result_of(run)
+    if result == "success" and _has_fewer_nodes(group.runs):
+        return StepOutcome(run.job_id, run.job, "not_run", group, "some nodes have no run record")
+    text = ""
+    if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
+        text = _unmet(job, earlier)
+    return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
+
+
+def _has_fewer_nodes(runs: Sequence[Run]) -> bool:
+    """Whether retention has deleted the records of some nodes, which may have been the failures."""
+    return len({run.target for run in runs}) < min(run.shard_count for run in runs)
+
+
+def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
+    def step(result: StepResult, text: str) -> StepOutcome:
+        return StepOutcome(job.id, job.name, result, None, text)
+
+    wanted = conditions(job)
+    results = {name: earlier[name].result for name in wanted if name in earlier}
+    active = [name for name, result in results.items() if result == "open"]
+    unmet = _unmet(job, earlier)
+    if job.spec.after_mode == "all":
+        if unmet or "not_needed" in results.values():
+            has_failed = "failure" in results.values()
+            text = unmet or _did_not_run(results, "not_needed")
+            return step("not_run" if has_failed else "not_needed", text)
+        if absent := [name for name in wanted if results.get(name, "not_run") in _ABSENT]:
+            return step("not_run", f"{_names(absent)} did not run")
+    if active:
+        return step("open", f"waiting for {_names(active)}")
+    if any(_had_to_start(job, wanted[name], earlier[name]) for name in results):
+        return step("not_run", "no run record")
+    if text := _did_not_run(results, *_ABSENT):
+        # A failure handler is not missing: the step that it guards did not fail.
+        is_handler = all(wanted[name] == {"failure"} for name in results)
+        return step("not_needed" if is_handler else "not_run", text)
+    return step("not_needed", unmet or _did_not_run(results, "not_needed"))
+
+
+_ABSENT: Final = ("skipped", "not_run")
+
+
+def _had_to_start(job: Job, wanted: Collection[str], upstream: StepOutcome) -> bool:
+    """Whether the job's condition was met, and the job surely had that dependency then."""
+    if upstream.group is None or upstream.result not in ("success", "failure"):
+        return False
+    ended_at = upstream.group.run.finished_at or upstream.group.run.decided_at
+    is_sure = job.updated_at <= ended_at or job.spec.after_mode == "all"
+    return is_sure and ("always" in wanted or upstream.result in wanted)
+
+
+def conditions(job: Job) -> dict[str, set[str]]:
+    """Return, for each upstream job by name, the results that start this job."""
+    found: dict[str, set[str]] = {}
+    for entry in job.spec.after:
+        found.setdefault(entry.job, set()).add(entry.on)
+    return found
+
+
+def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
+    """Name the upstream jobs whose result does not start this job; empty if there are none."""
+    ended = {
+        name: earlier[name].result
+        for name, on in conditions(job).items()
+        if name in earlier
+        and earlier[name].result in ("success", "failure")
+        and not on & {"always", earlier[name].result}
+    }
+    if failed := [name for name, result in ended.items() if result == "failure"]:
+        return f"cannot start: {_names(failed)} did not succeed"
+    return f"runs only if {_names(ended)} fails" if ended else ""
+
+
+def _did_not_run(results: Mapping[str, StepResult], *kinds: str) -> str:
+    names = [name for name, result in results.items() if result in kinds]
+    return f"{_names(names)} did not run" if names else ""
+
+
+def _names(names: Iterable[str]) -> str:
+    ordered = sorted(names)
+    more = f" and {len(ordered) - _NAMED} more" if len(ordered) > _NAMED else ""
+    return ", ".join(ordered[:_NAMED]) + more
