@@ -12,6 +12,7 @@ import msgspec
 
 from croncord.domain.level import since
 from croncord.domain.model import Instant, Label, Name, Value, Variable
+from croncord.domain.repository_hook import RepositoryHook
 
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
 Role = Literal["viewer", "operator", "admin"]
@@ -98,6 +99,8 @@ class JobAddress(Value, frozen=True, kw_only=True):
     """When a run elsewhere began whose end was not reported yet."""
     respect_pauses: Annotated[bool, since(4)] = False
     """Whether pauses, calendars and the job's start and end dates stop this webhook."""
+    repository: Annotated[RepositoryHook | None, since(4)] = None
+    """Set for a webhook that receives GitHub or GitLab events."""
 
 
 class Account(Value, frozen=True, kw_only=True):

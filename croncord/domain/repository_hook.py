@@ -1,0 +1,22 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The settings of a webhook that receives GitHub or GitLab events."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from croncord.domain.model import Label, Value
+
+Forge = Literal["github", "gitlab"]
+Globs = Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)]
+
+
+class RepositoryHook(Value, frozen=True, kw_only=True):
+    """The sender of a webhook's deliveries, and the deliveries that start the job."""
+
+    sender: Forge
+    salt: str
+    """Yields the shared secret together with the key in the webhook's URL, which is not stored."""
+    events: Globs
+    branches: Globs = ()
+    """Empty: no filter."""
