@@ -32,6 +32,7 @@ from croncord.state.commands import (
     TriggerRun,
 )
 from croncord.state.flow_commands import ContinueFlow
+from croncord.state.ping_commands import AttachPingLog
 from croncord.state.port import Replica
 from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
@@ -44,7 +45,7 @@ WANTED_MAX: Final = 500
 """The survey waits while so many copies are being fetched."""
 _PAUSE_SECONDS = 0.05
 _ABOUT_MEMBERS = AdmitNode | PutNode | RemoveNode
-_ABOUT_OUTPUT = ClaimRuns | ReconnectRuns | FinishRuns | ConcludeRuns | CloseLogs
+_ABOUT_OUTPUT = ClaimRuns | ReconnectRuns | FinishRuns | ConcludeRuns | CloseLogs | AttachPingLog
 
 
 class Follower(Protocol):
@@ -181,7 +182,7 @@ class CopyKeeper:
                 back = run.reconnected
                 again = back is not None and back.at >= (run.claimed_at or run.due_at)
                 self._want(key, run.replicas, members, None, starts_in_seconds=wait, again=again)
-            elif run.claimed_at is not None:
+            elif run.claimed_at is not None or run.log.sha256:
                 self._want(LogKey(run.id, run.attempt), run.replicas, members, run.log)
 
     def _want_files(

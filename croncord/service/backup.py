@@ -156,7 +156,7 @@ class BackupService:
             for attempt in run.attempts
             if attempt.claimed_at is not None
         ]
-        if run.claimed_at is not None:
+        if run.claimed_at is not None or run.log.sha256:
             launched.append((run.attempt, run.started_at, run.replicas))
         launched += [
             (LogKey(run.id, number).files.attempt, started_at, replicas)

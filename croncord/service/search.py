@@ -279,7 +279,7 @@ def _outputs(
     """Yield the outputs of these runs, the last attempt first, from the place on."""
     for run in rows:
         last = place.attempt if place is not None and place.run_id == run.id else run.attempt
-        if run.claimed_at is not None and last >= run.attempt and (run.is_open or run.log.bytes):
+        if last >= run.attempt and (run.log.bytes or (run.is_open and run.claimed_at)):
             yield run, LogKey(run.id, run.attempt), run.replicas
         for attempt in reversed(run.attempts):
             if attempt.number <= last:

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The agreed tables about notifications: a part of the cluster's state."""
 
+from croncord.domain.external_runs import ExternalRuns
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.state.table import Table
 
@@ -16,6 +17,8 @@ class NotifyTables:
         """At most one entry, named `cluster`; see `notify_rule`."""
         self.watches: Table[Watch] = Table()
         """Of the jobs that are in trouble, or must succeed within some time."""
+        self.external_runs: Table[ExternalRuns] = Table()
+        """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
         self.deliveries: Table[Delivery] = Table()
         """Notices that no channel has taken yet, oldest first."""
         self.delivered: Table[Delivery] = Table()

@@ -114,6 +114,7 @@ class Restoring:
         # The truth about them went with the disks of the old cluster.
         state.lost.clear()
         state.unclosed.clear()
+        state.external_runs.clear()  # their results may have gone to the old cluster
 
     def _skip_gap(self, job: Job) -> list[Run]:
         """Give the ticks between the backup and now their rows, and move the job past them."""

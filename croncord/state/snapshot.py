@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.credentials import JobAddress, Link, Secret, Token, User
+from croncord.domain.external_runs import ExternalRuns
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.domain.run import Flow, Run
@@ -53,6 +54,7 @@ class StateCopy(
     channels: dict[str, Channel] = {}
     notify_settings: dict[str, NotifySettings] = {}
     watches: dict[str, Watch] = {}
+    external_runs: dict[str, ExternalRuns] = {}
     deliveries: dict[str, Delivery] = {}
     delivered: dict[str, Delivery] = {}
     flows: dict[str, Flow] = {}

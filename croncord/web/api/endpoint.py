@@ -93,17 +93,24 @@ class Endpoint:
     status: int = 200
     other_status: int | None = None
     """Another one that a success may have, such as 201 where something was made."""
+    is_lenient: bool = False
+    """For clients that never read an error: unknown query parameters and a trailing slash are
+    ignored, and a raw body is optional."""
 
     def route(self) -> web.RouteDef:
         """Return the route for the application. GET answers HEAD too."""
+        path = self.path + ("{slash:/?}" if self.is_lenient else "")
         if self.method == "GET":
-            return web.get(self.path, self._handle, allow_head=True)
-        return web.route(self.method, self.path, self._handle)
+            return web.get(path, self._handle, allow_head=True)
+        return web.route(self.method, path, self._handle)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         if self.role is not None:
             auth.caller(request).require_some(self.role)
-        query = read_fields(self.query, _parameters(request.query), from_text=True)
+        given = _parameters(request.query)
+        if self.is_lenient:
+            given = {name: given[name] for name in self.query.__struct_fields__ if name in given}
+        query = read_fields(self.query, given, from_text=True)
         call = Call(request, request.app[SERVICES], query)
         token = repeatable.set(_repeatable(request))
         try:

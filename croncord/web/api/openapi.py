@@ -106,8 +106,11 @@ def _operation(endpoint: Endpoint) -> Json:
         "operationId": _operation_id(endpoint),
         "parameters": [*_path_parameters(endpoint.path), *_query_parameters(endpoint)],
         "responses": {
-            str(endpoint.status): _answer(endpoint),
-            **({str(endpoint.other_status): _answer(endpoint)} if endpoint.other_status else {}),
+            **{
+                str(it): _answer(endpoint, it)
+                for it in (endpoint.status, endpoint.other_status)
+                if it
+            },
             "default": {
                 "description": "Error",
                 "content": {"application/problem+json": {"schema": _schema(Problem)}},
@@ -119,7 +122,10 @@ def _operation(endpoint: Endpoint) -> Json:
     else:
         operation["description"] = f"Requires the {endpoint.role} role."
     if endpoint.body is bytes:
-        operation["requestBody"] = {"content": _raw("application/octet-stream"), "required": True}
+        operation["requestBody"] = {
+            "content": _raw("application/octet-stream"),
+            "required": not endpoint.is_lenient,
+        }
     elif endpoint.body is not None:
         media, schema = "application/json", _schema(endpoint.body)
         if endpoint.method == "PATCH":
@@ -157,8 +163,8 @@ def _query_parameters(endpoint: Endpoint) -> list[Json]:
     ]
 
 
-def _answer(endpoint: Endpoint) -> Json:
-    if endpoint.answer is None:
+def _answer(endpoint: Endpoint, status: int) -> Json:
+    if endpoint.answer is None or status == 204:
         return {"description": "Success"}
     content: Json = {}
     if endpoint.answer is not bytes:
