@@ -24,12 +24,21 @@ from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.command import LeaderCommand
 from croncord.state.flow_commands import ContinueFlow
 from croncord.state.level_apply import asked_of_level
+from croncord.state.ping_commands import AttachPingLog, RecordPing
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.trial_commands import TryJob
 
 DIGEST_CHARACTERS: Final = 12
 _TEXT_MAX: Final = 200
-_MACHINERY = (LeaderCommand, c.ReportRun, c.ClaimRuns, c.ReconnectRuns, c.ReportKill)
+_MACHINERY = (
+    LeaderCommand,
+    c.ReportRun,
+    RecordPing,
+    AttachPingLog,
+    c.ClaimRuns,
+    c.ReconnectRuns,
+    c.ReportKill,
+)
 _TOLD_FIELDS = frozenset(
     {
         *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),

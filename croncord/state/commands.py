@@ -44,6 +44,7 @@ from croncord.state.notify_commands import (
     SetNotifySettings,
     SetPublicUrl,
 )
+from croncord.state.ping_commands import PingCommand
 from croncord.state.trial_commands import TryJob
 
 COMMAND_BYTES_MAX = 4 * 1024 * 1024
@@ -415,6 +416,7 @@ AnyCommand = (
     | TriggerRun
     | DecideApproval
     | ReportRun
+    | PingCommand
     | Backfill
     | CancelBackfill
     | ContinueFlow

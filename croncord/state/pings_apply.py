@@ -1,24 +1,252 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Handlers for pings, with which external jobs report their runs."""
 
-import msgspec
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Final, NamedTuple
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import run_id
+from msgspec.structs import replace
+
+from croncord.domain.credentials import JobAddress
+from croncord.domain.external_runs import (
+    MESSAGE_CHARACTERS_MAX,
+    REPEAT_WINDOW,
+    RUNS_MAX,
+    ActiveRun,
+    EndedRun,
+    ExternalRuns,
+)
+from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.model import Job
+from croncord.domain.notification import Watch
+from croncord.domain.notify_rules import with_trouble
+from croncord.domain.run import Run, run_id
+from croncord.state.alerts import keep_watch, tell_of_alarm
+from croncord.state.command import Command
 from croncord.state.commands import ReportRun
 from croncord.state.endings import end_run
 from croncord.state.job_addresses_apply import use_job_address
+from croncord.state.notify_commands import Deadline
+from croncord.state.ping_commands import AttachPingLog, CheckExternalRuns, RecordPing
+from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
+_EXCERPT_LINES: Final = 10
+_EXCERPT_CHARACTERS: Final = 2000
+
+
+class PingUrl(NamedTuple):
+    """A ping URL and its job."""
+
+    job: Job
+    address: JobAddress
+
+
+def find_ping_url(state: ClusterState, job_id: str, address_id: str) -> PingUrl | None:
+    """Return a ping URL, or None if it was revoked or its job was deleted."""
+    job = state.jobs.get(job_id)
+    address = next((it for it in state.addresses.get(job_id, ()) if it.id == address_id), None)
+    return None if job is None or address is None else PingUrl(job, address)
+
+
+def record_ping(state: ClusterState, command: RecordPing) -> Outcome:
+    """Record a ping. The value is the run record, if the ping ended a run."""
+    url = find_ping_url(state, command.job_id, command.address_id)
+    if url is None:
+        return refuse("not_found", "the ping URL was revoked")
+    tracker, row = _Tracker(state, url, command), None
+    if command.event == "start":
+        tracker.start(command)
+    elif command.event == "log":
+        tracker.log(command)
+    else:
+        row = tracker.end(command)
+    tracker.save()
+    use_job_address(state, url.job.id, url.address.id, used_at=command.at)
+    return Outcome(row, rows=tuple(tracker.rows))
+
+
+def attach_ping_log(state: ClusterState, command: AttachPingLog) -> Outcome:
+    """Add a log to the record of an external run that has none."""
+    known = state.run(command.run.id)
+    row = replace(known or command.run, log=command.run.log, replicas=command.run.replicas)
+    if row.trigger is not Trigger.ELSEWHERE or row.is_open or (known and known.log.sha256):
+        return refuse("conflict", "the run is not an external run without a log")
+    if known is not None:
+        state.close_run(row)
+    return Outcome((row.id,), rows=(row,))
+
+
+def check_external_runs(state: ClusterState, command: CheckExternalRuns) -> Outcome:
+    """Alert about overdue runs and end them, each once. Forget the runs of revoked ping URLs."""
+    if refusal := refuse_stale_term(state, command):
+        return refusal
+    rows: list[Run] = []
+    for check in command.checks:
+        runs = state.external_runs.get(check.address_id)
+        url = None if runs is None else find_ping_url(state, runs.job_id, check.address_id)
+        if url is None:
+            state.external_runs.pop(check.address_id, None)
+            continue
+        tracker = _Tracker(state, url, command)
+        tracker.check(check.deadlines)
+        tracker.save()
+        rows += tracker.rows
+    return Outcome(rows=tuple(rows))
+
+
+class _Tracker:
+    """Applies one command to the runs of one ping URL."""
+
+    def __init__(self, state: ClusterState, url: PingUrl, command: Command) -> None:
+        self._state = state
+        self._job, self._address = url
+        self._command = command
+        self._runs = state.external_runs.get(url.address.id, ExternalRuns(job_id=url.job.id))
+        self.rows: list[Run] = []
+        """The run records that became final."""
+
+    def save(self) -> None:
+        """Write the changes to the state."""
+        self._state.external_runs[self._address.id] = self._runs
+        begun_at = self._runs.active[-1].started_at if self._runs.active else None
+        use_job_address(self._state, self._job.id, self._address.id, begun_at=begun_at)
+
+    def start(self, ping: RecordPing) -> None:
+        """Begin a run. Earlier runs stay active until their own result or timeout."""
+        same = self._runs.active_run(ping.rid)
+        if ping.rid and same is not None and ping.at - same.started_at < REPEAT_WINDOW:
+            return
+        run = self._new(ping.rid, ping.at)
+        run = replace(run, messages=_with_message(run.messages, ping.text))
+        self._runs = replace(self._runs, active=(*self._runs.active, run))
+        if len(self._runs.active) > RUNS_MAX:
+            detail = f"no result was reported before {RUNS_MAX} newer runs of this ping URL started"
+            self._time_out(self._runs.active[0], detail)
+
+    def log(self, ping: RecordPing) -> None:
+        """Keep a message for the log of its run."""
+        messages = _with_message(self._runs.messages_of(ping.rid), ping.text)
+        if run := self._runs.active_run(ping.rid):
+            self._update(replace(run, messages=messages))
+        else:
+            self._runs = replace(self._runs, messages=messages)
+
+    def end(self, ping: RecordPing) -> Run | None:
+        """Record a result. Returns its run record, or None if the result was recorded before."""
+        result = RunState.SUCCEEDED if ping.event == "success" else RunState.FAILED
+        before = next((it for it in self._runs.ended if it.rid == ping.rid), None)
+        if run := self._runs.active_run(ping.rid):
+            row = self._record(run, result)
+        elif before is not None and before.state is RunState.TIMED_OUT:
+            run = self._new(ping.rid, ping.at)
+            row = replace(
+                self._record(run, result),
+                started_at=min(before.started_at or ping.at, ping.at),
+                detail="this result was reported after the run had timed out",
+                fire_dependents=result is RunState.SUCCEEDED,  # the timeout ran the handlers
+            )
+        elif ping.rid and before and before.state is result and _is_recent(before, ping.at):
+            return None
+        else:
+            # Only a start that was reported below feature level 4 is known in this way alone.
+            begun_at = None if ping.rid or self._runs.active else self._address.begun_at
+            run = self._new(ping.rid, min(begun_at or ping.at, ping.at))
+            row = replace(self._record(run, result), started_at=begun_at and run.started_at)
+        row = replace(row, exit_code=ping.exit_code, excerpt=_excerpt(run.messages + ping.text))
+        self._finish(run, row)
+        return row
+
+    def check(self, deadlines: Mapping[str, datetime]) -> None:
+        """Send the alerts that are due, and end the runs that have timed out."""
+        spec, at = self._job.spec, self._command.at
+        for before in self._runs.active:
+            run = before
+            if run.needs_too_long_alert(spec, at):
+                self._alert(run, None)
+                run = replace(run, alerted_too_long=True)
+            if run.id in deadlines and not run.alerted_deadline:
+                self._alert(run, Deadline(run_id=run.id, at=deadlines[run.id]))
+                run = replace(run, alerted_deadline=True)
+            if run.is_timed_out(spec, at):
+                self._time_out(run, "the external job reported its start, but no result")
+            elif run is not before:
+                self._update(run)
+
+    def _new(self, rid: str, at: datetime) -> ActiveRun:
+        key = f"elsewhere:{self._address.id}:{self._runs.count}"
+        run = ActiveRun(
+            id=run_id(self._job.id, at, key), rid=rid, started_at=at, messages=self._runs.messages
+        )
+        self._runs = replace(self._runs, count=self._runs.count + 1, messages="")
+        return run
+
+    def _update(self, run: ActiveRun) -> None:
+        active = tuple(run if it.id == run.id else it for it in self._runs.active)
+        self._runs = replace(self._runs, active=active)
+
+    def _record(self, run: ActiveRun, state: RunState) -> Run:
+        command = self._command
+        started_at = min(run.started_at, command.at)
+        row = new_run(
+            self._job, command, run_id=run.id, nominal_time=started_at, trigger=Trigger.ELSEWHERE
+        )
+        return replace(
+            row,
+            state=state,
+            by=f"address:{self._address.name}",
+            locks=(),
+            due_at=started_at,
+            started_at=started_at,
+            finished_at=command.at,
+            ended_by=command.by,
+        )
+
+    def _alert(self, run: ActiveRun, deadline: Deadline | None) -> None:
+        state, job = self._state, self._job
+        row = self._record(run, RunState.RUNNING)
+        tell_of_alarm(state, job, self._command.at, row, deadline)
+        watch = state.watches.get(job.id, Watch())
+        keep_watch(state, job.id, watch, with_trouble(job, row, watch))
+
+    def _time_out(self, run: ActiveRun, detail: str) -> None:
+        row = self._record(run, RunState.TIMED_OUT)
+        excerpt = _excerpt(run.messages)
+        self._finish(run, replace(row, reason=Reason.TIMEOUT, detail=detail, excerpt=excerpt))
+
+    def _finish(self, run: ActiveRun, row: Run) -> None:
+        at = self._command.at
+        ended = (
+            *(it for it in self._runs.ended if it.rid != run.rid),
+            EndedRun(rid=run.rid, state=row.state, started_at=row.started_at, ended_at=at),
+        )
+        awaited = [it for it in ended if it.state is RunState.TIMED_OUT or _is_recent(it, at)]
+        active = tuple(it for it in self._runs.active if it.id != run.id)
+        self._runs = replace(self._runs, active=active, ended=tuple(awaited[-RUNS_MAX:]))
+        self.rows += end_run(self._state, row, self._command)
+
+
+def _is_recent(run: EndedRun, at: datetime) -> bool:
+    return at - run.ended_at < REPEAT_WINDOW
+
+
+def _with_message(messages: str, text: str) -> str:
+    """Append a message as whole lines, and keep the end."""
+    line_end = "\n" if text and not text.endswith("\n") else ""
+    return (messages + text + line_end)[-MESSAGE_CHARACTERS_MAX:]
+
+
+def _excerpt(text: str) -> str:
+    return "\n".join(text.splitlines()[-_EXCERPT_LINES:])[-_EXCERPT_CHARACTERS:]
+
 
 def report_run(state: ClusterState, command: ReportRun) -> Outcome:
-    """Remember the beginning of a run elsewhere; file its row at the end."""
-    job = state.jobs.get(command.job_id)
-    known = state.addresses.get(command.job_id, ())
-    address = next((it for it in known if it.id == command.address_id), None)
-    if job is None or address is None:
+    """Record a ping below feature level 4, where only the last start is remembered."""
+    url = find_ping_url(state, command.job_id, command.address_id)
+    if url is None:
         return refuse("not_found", "the ping URL was revoked", before="the address was withdrawn")
+    job, address = url
     at, is_start = command.at, command.event == "start"
     use_job_address(state, job.id, address.id, used_at=at, begun_at=at if is_start else None)
     if is_start:
@@ -33,7 +261,7 @@ def report_run(state: ClusterState, command: ReportRun) -> Outcome:
     )
     if state.has_row(job.id, run.id):
         return Outcome()
-    row = msgspec.structs.replace(
+    row = replace(
         run,
         state=RunState.SUCCEEDED if command.event == "success" else RunState.FAILED,
         by=command.by,
