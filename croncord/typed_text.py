@@ -4,9 +4,11 @@ Everything here raises ValueError with a message that names the text and shows w
 """
 
 import json
+import math
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
 from typing import Any, Final
 
 _SECONDS: Final = {"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1}
@@ -44,6 +46,15 @@ def seconds_in(text: str) -> int:
     return sum(
         int(count) * _SECONDS[unit] for count, unit in zip(words[::2], words[1::2], strict=True)
     )
+
+
+def exact_number(text: str) -> Decimal | float:
+    """Parse a non-integer number of a TOML, JSON or YAML document, keeping digits such as the 0 of `3.10`."""
+    number = float(text)
+    if not math.isfinite(number):
+        raise ValueError(f"the number {text[:64]} is out of range")
+    # As a Decimal, `1e-999999999` would expand to a billion digits.
+    return number if "e" in text.lower() else Decimal(text)
 
 
 def words_in(text: str) -> list[str]:

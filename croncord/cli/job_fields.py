@@ -8,6 +8,7 @@ from typing import Any, Final
 from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
 from croncord.domain.job_fields import FIELDS, JobField, Kind
 from croncord.domain.model import SCRIPT_BYTES_MAX
+from croncord.domain.written_fields import dependency
 from croncord.errors import FieldError, Invalid
 from croncord.text_files import decode_text, name_of, read_bytes
 from croncord.typed_text import pairs_in
@@ -82,14 +83,6 @@ def _once(field: JobField, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
         twice = next(name for name in names if names.count(name) > 1)
         raise Invalid([FieldError(field.name, f"{twice!r} is specified twice")])
     return found
-
-
-def dependency(text: str) -> dict[str, str]:
-    """Read `JOB` or `JOB:failure`."""
-    name, colon, condition = text.rpartition(":")
-    if not colon or condition not in ("success", "failure", "always"):
-        return {"job": text}
-    return {"job": name, "on": condition}
 
 
 def parameter(text: str) -> dict[str, Any]:

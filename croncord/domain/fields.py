@@ -10,6 +10,7 @@ import types
 import typing
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from decimal import Decimal
 from functools import cache
 from itertools import islice
 from typing import Any, TypeVar
@@ -54,6 +55,19 @@ _PATTERNS = types.MappingProxyType(
         ),
     }
 )
+_SYNONYMS = types.MappingProxyType(
+    {
+        "command": "script",
+        "cron": "schedule",
+        "depends_on": "after",
+        "needs": "after",
+        "options": "choices",
+        "params": "parameters",
+        "type": "kind",
+        "tz": "timezone",
+    }
+)
+"""What other schedulers call our fields."""
 
 
 def write_fields(value: object) -> Any:
@@ -86,7 +100,7 @@ def wrong_fields(
 ) -> Iterator[FieldError]:
     """Yield what is wrong with `data` as a `kind`; nested fields are named `target.nodes`."""
     if not isinstance(data, Mapping):
-        yield FieldError(path, "must be an object with named fields")
+        yield FieldError(path, _object_wanted(kind))
         return
     annotations = field_types(kind)
     required = _required(kind)
@@ -112,8 +126,17 @@ def _required(kind: type[msgspec.Struct]) -> frozenset[str]:
     return frozenset(field.name for field in msgspec.structs.fields(kind) if field.required)
 
 
+def _object_wanted(kind: type[msgspec.Struct]) -> str:
+    return f"must be an object with named fields ({', '.join(field_types(kind))})"
+
+
 def _unknown(name: str, known: Sequence[str]) -> str:
-    close = difflib.get_close_matches(name[:64], known, n=1)
+    word = name[:64].lower().replace("-", "_")
+    close = (
+        [it for it in known if it in (word, _SYNONYMS.get(word))]
+        or [it for it in known if len(word) > 2 and it.startswith(word)]
+        or difflib.get_close_matches(word, known, n=1)
+    )
     return "unknown field" + (f"; did you mean {close[0]}?" if close else "")
 
 
@@ -131,7 +154,7 @@ def _wrong(
         if isinstance(value, Mapping):
             yield from wrong_fields(plain, value, f"{path}.")
         else:
-            yield FieldError(path, "must be an object with named fields")
+            yield FieldError(path, _object_wanted(plain))
     elif kind is dict and isinstance(value, Mapping):
         for key, item in value.items():
             entry = f"{path}.{str(key)[:64]}"
@@ -198,6 +221,8 @@ def _sentence(info: inspect.Type, value: object, annotation: Any) -> str:
         return f"{str(value)[:64]!r} is not one of {', '.join(_choices(annotation))}"
     if isinstance(info, inspect.VarTupleType) and isinstance(value, list | tuple):
         return f"has {len(value)} entries; at most {info.max_length} are allowed"
+    if isinstance(info, inspect.VarTupleType) and isinstance(value, str):
+        return f'must be a list, such as ["{value[:64]}"]'
     return _SENTENCES.get(type(info), "has the wrong type")
 
 
@@ -212,8 +237,11 @@ _SENTENCES = types.MappingProxyType(
 
 
 def _about_text(info: inspect.StrType, value: object) -> str:
+    if isinstance(value, int | float | Decimal):
+        return "must be text; put the value in quotes"
     if not isinstance(value, str):
-        return "must be text"
+        may_be_empty = value is None and not info.min_length
+        return 'must be text; write "" for an empty value' if may_be_empty else "must be text"
     if not value and info.min_length:
         return "is empty"
     if info.max_length is not None and len(value) > info.max_length:

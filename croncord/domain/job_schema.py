@@ -39,9 +39,14 @@ def or_text(seconds: Schema) -> Schema:
 
 def or_scalar(text: Schema) -> Schema:
     """Return the schema of a text that may be written as a number or truth value too."""
-    kept = {key: value for key, value in text.items() if key == "default"}
-    written = {key: value for key, value in text.items() if key != "default"}
-    return {"anyOf": [written, {"type": ["number", "boolean"]}], **kept}
+    return _or(text, {"type": ["number", "boolean"]})
+
+
+def _or(schema: Schema, short: Schema) -> Schema:
+    """Return a schema that also accepts a short form."""
+    kept = {key: value for key, value in schema.items() if key == "default"}
+    full = {key: value for key, value in schema.items() if key != "default"}
+    return {"anyOf": [full, short], **kept}
 
 
 def job_schema() -> Schema:
@@ -59,6 +64,15 @@ def job_schema() -> Schema:
     job = defs.pop("JobSpec")
     properties = job["properties"]
     properties["schedule"] = one_or_many(properties["schedule"])
+    after, variables = properties["after"], properties["environment"]
+    after["items"] = _or(after["items"], {"type": "string"})
+    variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})
+    properties |= {
+        "after": _or(after, {"type": "string"}),
+        "retries": _or(properties["retries"], defs["Retries"]["properties"]["count"]),
+        "description": _or(properties["description"], {"type": "null"}),
+        "owner": _or(properties["owner"], {"type": "null"}),
+    }
     properties |= {name: {"readOnly": True} for name in sorted(READ_ONLY)}
     return {
         "$schema": DIALECT,

@@ -7,6 +7,7 @@ import re
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime
+from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
@@ -34,8 +35,10 @@ def as_text(value: Any) -> Any:
     """Return a value as a variable holds it: files and requests may have `5`, `true` or a date."""
     if isinstance(value, bool):
         return "true" if value else "false"
-    if isinstance(value, int | float):
+    if isinstance(value, int):
         return str(value)
+    if isinstance(value, float | Decimal):
+        return format(Decimal(str(value)), "f")
     return value.isoformat() if type(value) is date else value
 
 
@@ -60,14 +63,14 @@ def _with_text(parameter: Mapping[str, Any]) -> dict[str, Any]:
 def read_value(parameter: Parameter, text: str) -> str:
     """Return an answer as the script gets it. Raises ValueError, which never tells a secret."""
     is_free = parameter.kind in {"text", "secret", "file"}
-    value = text if is_free else text.strip()
+    value = text if is_free or text in parameter.choices else text.strip()
     shown = repr(value[:64])
     if not value:
         if parameter.required:
             raise ValueError("is required")
         return "false" if parameter.kind == "boolean" else ""
     if parameter.kind == "number":
-        return _number(value)
+        return _number(value.removeprefix("+") or value)
     if parameter.kind == "choice" and value not in parameter.choices:
         raise ValueError(f"{shown} is not one of {', '.join(parameter.choices)}")
     if parameter.kind == "date" and not _is_date(value):

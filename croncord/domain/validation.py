@@ -23,7 +23,7 @@ from croncord.domain.parameters import (
     declaration_errors,
     with_plain_defaults,
 )
-from croncord.domain.written_fields import plain_fields
+from croncord.domain.written_fields import explain_misplaced, plain_fields
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
 from croncord.text_files import decode_text
@@ -91,7 +91,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
     if isinstance(tidy.get("script"), str):
         tidy["script"] = tidy_script(tidy["script"])
     typed = islice(wrong_fields(JobSpec, tidy), ERRORS_MAX)
-    errors = [error for error in typed if error.field != "schedule"]
+    errors = [explain_misplaced(error) for error in typed if error.field != "schedule"]
     errors += _timing_errors(tidy)
     wrong = {error.field.partition(".")[0] for error in errors}
     for name, check in _CHECKS.items():

@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 
 from croncord.errors import ConfigError
 from croncord.importing.yaml_text import parse_yaml
+from croncord.typed_text import exact_number
 
 TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "toml", "json"]
 
@@ -53,8 +54,10 @@ def parse(text: str, kind: str) -> Any:
         if kind == "YAML":
             return parse_yaml(text)
         if kind == "TOML":
-            return tomllib.loads(text)
-        return json.loads(text, object_pairs_hook=_once, parse_constant=_no_number)
+            return tomllib.loads(text, parse_float=exact_number)
+        return json.loads(
+            text, object_pairs_hook=_once, parse_float=exact_number, parse_constant=_no_number
+        )
     except RecursionError:
         raise ValueError("the data is nested too deeply") from None
     except OverflowError:

@@ -12,6 +12,7 @@ import sys
 from typing import Any, Final
 
 from croncord.errors import ConfigError
+from croncord.typed_text import exact_number
 
 VALUES_MAX: Final = 1_000_000
 """Above what 20,000 jobs have."""
@@ -25,6 +26,13 @@ _WHOLE = re.compile(r"[-+]?(0|[1-9][0-9]*)")
 _BROKEN = re.compile(r"[-+]?(0|[1-9][0-9]*)\.[0-9]+([eE][-+]?[0-9]+)?")
 _UNQUOTED = re.compile(r"^[^\"'#]*?[:-]\s+[*@%`]")
 _TAGS: Final = {f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "map")}
+
+
+class _WithPlus(int):
+    """An integer such as `+4930123`, which keeps its sign where it is used as text."""
+
+    def __str__(self) -> str:
+        return f"{int(self):+}"
 
 
 def parse_yaml(text: str) -> Any:
@@ -103,5 +111,5 @@ def _plain(text: str) -> Any:
     if text in _WORDS:
         return _WORDS[text]
     if _WHOLE.fullmatch(text) and len(text) < 20:
-        return int(text)
-    return float(text) if _BROKEN.fullmatch(text) else text
+        return _WithPlus(text) if text[0] == "+" else int(text)
+    return exact_number(text) if _BROKEN.fullmatch(text) else text

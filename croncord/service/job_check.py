@@ -13,6 +13,7 @@ from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
 from croncord.domain.run_history import span
 from croncord.domain.ticks import pace, ticks_after
+from croncord.domain.written_fields import misplaced_field_warnings
 from croncord.errors import FieldError, Invalid
 from croncord.pacing import paced
 from croncord.schedule import clock_change_notes, reading_notes
@@ -91,6 +92,7 @@ class JobCheck:
             wrong = {e.field.partition(".")[0] for e in errors}
             told |= await self._forecast(spec, state, wrong, old)
             told["warnings"] += [
+                *misplaced_field_warnings(spec),
                 *_unseen_upstream(spec, state, caller),
                 *_never_in_one_flow(spec, state),
                 *_unseen_secrets(spec, state, caller),

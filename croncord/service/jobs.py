@@ -20,6 +20,7 @@ from croncord.domain.validation import (
     decode_script,
     environment_errors,
 )
+from croncord.domain.written_fields import expand_short_forms
 from croncord.errors import FieldError, Invalid, NotFound, VersionChanged
 from croncord.pacing import paced
 from croncord.ports import Vault
@@ -235,7 +236,7 @@ class JobService:
         if fixed := [name for name in patch if name in READ_ONLY]:
             raise Invalid([FieldError(name, "is read-only") for name in fixed])
         job = find_job(await self._state_client.read(), caller, ref, "edit")
-        fields = merge_patch(spec_json(job.spec), patch)
+        fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
         expect = job.version if if_match is None else if_match
         return await self._put(caller, job.id, spec, expect_version=expect)

@@ -1,18 +1,22 @@
 """Reading the body of a request."""
 
 import asyncio
+from decimal import Decimal
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
+from croncord.domain.parameters import as_text
 from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
+from croncord.typed_text import exact_number
 from croncord.web.errors import UnsupportedMedia
 
 JSON_BYTES_MAX = 2 * 1024 * 1024
 BODY_SECONDS = 60.0
 _JSON_TYPES = ("application/json", "application/merge-patch+json")
+_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
@@ -61,9 +65,12 @@ async def read_object(
 
 
 def object_in(data: bytes | str) -> dict[str, Any]:
-    """Return the JSON object that this is. Raises Malformed."""
+    """Return the JSON object that this is. Raises Malformed.
+
+    A decimal number among the values of `parameters` becomes text, so that `1.10` stays `1.10`.
+    """
     try:
-        value = msgspec.json.decode(data)
+        value = _DECODER.decode(data)
     except RecursionError:
         raise Malformed("the JSON is nested too deeply") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -72,6 +79,10 @@ def object_in(data: bytes | str) -> dict[str, Any]:
         raise Malformed(
             "the request body must be a JSON object", hint='A JSON object starts with "{".'
         )
+    if isinstance(given := value.get("parameters"), dict):
+        value["parameters"] = {
+            name: as_text(it) if isinstance(it, Decimal) else it for name, it in given.items()
+        }
     return value
 
 

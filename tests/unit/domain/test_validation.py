@@ -64,7 +64,7 @@ WRONG = [
     ({"user": "a b"}, "user", "must be a Unix user name"),
     ({"user": "root;id"}, "user", "must be a Unix user name"),
     ({"environment": {"1A": "x"}}, "environment.1A", "must be letters, digits and underscores"),
-    ({"environment": {"A": 1}}, "environment.A", "must be text"),
+    ({"environment": {"A": True}}, "environment.A", "must be text"),
     ({"environment": {"A": "x\0"}}, "environment.A", "NUL"),
     ({"environment": {"CRONCORD_JOB": "x"}}, "environment.CRONCORD_JOB", "set by CronCord"),
     ({"environment": {"A": "é" * 65_535}}, "environment.A", "at most 32768 are allowed"),

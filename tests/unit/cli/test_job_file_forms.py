@@ -1,0 +1,109 @@
+"""Job files are read as typed: numbers keep their digits, and short forms work or are explained."""
+
+import pytest
+from jsonschema import Draft202012Validator
+
+from croncord.cli.jobfile import read_jobs
+from croncord.domain.job_schema import job_schema
+from croncord.domain.model import Dependency
+from croncord.domain.validation import read_job
+from croncord.domain.written_fields import misplaced_field_warnings
+from croncord.errors import ConfigError, Invalid
+
+YAML = "name: t\nscript: 'true'\n"
+TOML = "name = 't'\nscript = 'true'\n"
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read_file(suffix, text):
+        path = tmp_path / f"job.{suffix}"
+        path.write_text(text)
+        (job,) = read_jobs(path).jobs
+        return job
+
+    return read_file
+
+
+VERSIONS = {
+    "yaml": YAML + "retries: {backoff: 1.50}\n"
+    "parameters: [{name: V, kind: choice, choices: [3.9, 3.10, 0.0000001], default: 3.10}]",
+    "toml": TOML + "retries = {backoff = 1.50}\n"
+    "parameters = [{name = 'V', kind = 'choice', choices = [3.9, 3.10, 0.0000001], default = 3.10}]",
+    "json": '{"name": "t", "script": "true", "retries": {"backoff": 1.50}, "parameters": '
+    '[{"name": "V", "kind": "choice", "choices": [3.9, 3.10, 0.0000001], "default": 3.10}]}',
+}
+
+
+@pytest.mark.parametrize("suffix", VERSIONS)
+def test_choices_and_defaults_keep_their_digits(read, suffix):
+    job = read(suffix, VERSIONS[suffix])
+    (parameter,) = job.parameters
+    assert (parameter.choices, parameter.default) == (("3.9", "3.10", "0.0000001"), "3.10")
+    assert job.retries.backoff == 1.5
+    assert type(job.retries.backoff) is float
+
+
+def test_yaml_keeps_a_plus_sign_in_text_and_reads_it_in_numbers(read):
+    job = read(
+        "yaml",
+        YAML + "nice: +5\nenvironment: {PHONE: +4930123, ZIP: 01067}\n"
+        "parameters: [{name: N, kind: number, default: +7}]",
+    )
+    assert (job.nice, job.parameters[0].default) == (5, "7")
+    assert job.environment == {"PHONE": "+4930123", "ZIP": "01067"}
+
+
+def test_a_number_out_of_range_is_rejected(read):
+    with pytest.raises(ConfigError, match="1e999 is out of range"):
+        read("toml", TOML + "environment = {N = 1e999}")
+
+
+def test_short_forms_are_accepted(read):
+    job = read(
+        "yaml",
+        YAML + "after: [extract, 'count:failure']\nretries: 3\n"
+        "environment: {PORT: 8080, PYTHON: 3.10}\ndescription:\n",
+    )
+    assert job.after == (Dependency(job="extract"), Dependency(job="count", on="failure"))
+    assert (job.retries.count, job.description) == (3, "")
+    assert job.environment == {"PORT": "8080", "PYTHON": "3.10"}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"after": "a"}, {"after": ["a"]}, {"retries": 3}, {"environment": {"A": 1}}, {"owner": None}],
+)
+def test_the_schema_accepts_short_forms(fields):
+    job = {"name": "t", "script": "true", **fields}
+    read_job(job)
+    Draft202012Validator(job_schema()).validate(job)
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("timeout: 10m", "did you mean timeout_seconds?"),
+        ("env: {A: b}", "did you mean environment?"),
+        ("cron: '@daily'", "did you mean schedule?"),
+        ("Schedule: '@daily'", "did you mean schedule?"),
+        ("parameters: [{name: A, type: number}]", "did you mean kind?"),
+        ("tags: prod", 'must be a list, such as ["prod"]'),
+        ("environment: {DEBUG: True}", "must be text; put the value in quotes"),
+        ("misfire: skip", "(policy, window_seconds, max_runs, per_minute)"),
+        ("environment: {timeout_seconds: 60}", "`timeout_seconds` is inside [environment]"),
+    ],
+)
+def test_errors_show_the_expected_form(read, line, message):
+    with pytest.raises(Invalid) as raised:
+        read("yaml", YAML + line)
+    (error,) = raised.value.errors
+    assert message in error.message
+
+
+def test_a_job_field_below_a_table_causes_a_warning(read):
+    job = read("toml", TOML + "[environment]\nMODE = 'full'\nschedule = '0 2 * * *'")
+    (warning,) = misplaced_field_warnings(job)
+    assert warning.startswith("`schedule` is inside [environment]")
+    intended = read("toml", TOML + "owner = 'ada'\n[environment]\nowner = 'db'\nname = 'x'")
+    assert misplaced_field_warnings(intended) == []
