@@ -12,7 +12,8 @@ from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.clock_apply import counts_wrong, is_ahead
 from croncord.state.clock_commands import NextTick, RescheduleJobs
-from croncord.state.state import RECENT_KEPT, ClusterState
+from croncord.state.recent_runs import RECENT_KEPT
+from croncord.state.state import ClusterState
 
 REPEATED_HOURS: Final = 3
 """As cron has it: what ran no longer than that before its time does not run again."""

@@ -21,7 +21,8 @@ from croncord.domain.ticks import due_at, tick_run_id, undecided_ticks
 from croncord.state.alerts import begin_anew
 from croncord.state.command import Command
 from croncord.state.endings import not_launched
-from croncord.state.state import RECENT_KEPT, ClusterState
+from croncord.state.recent_runs import RECENT_KEPT
+from croncord.state.state import ClusterState
 
 BY = "restore"
 FENCE_STEP = 2**32

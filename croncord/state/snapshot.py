@@ -11,6 +11,7 @@ import msgspec
 
 from croncord.domain.credentials import JobAddress, Link, Secret, Token, User
 from croncord.domain.external_runs import ExternalRuns
+from croncord.domain.job_result import JobResult
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.domain.run import Flow, Run
@@ -58,6 +59,7 @@ class StateCopy(
     deliveries: dict[str, Delivery] = {}
     delivered: dict[str, Delivery] = {}
     flows: dict[str, Flow] = {}
+    results: dict[str, JobResult] = {}
 
 
 _encoder = msgspec.msgpack.Encoder()

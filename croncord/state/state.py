@@ -6,7 +6,6 @@ together and knows no command; what commands mean is in `jobs_apply`, `runs_appl
 """
 
 import hashlib
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType
@@ -19,11 +18,10 @@ from croncord.domain.credentials import Account, JobAddress, Link, Secret, Token
 from croncord.domain.locks import has_room, name_and_places
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.run import Flow, Run
-from croncord.state.notify_tables import NotifyTables
+from croncord.state.recent_runs import RecentRuns
 from croncord.state.table import Table
 
 VERSIONS_KEPT = 20
-RECENT_KEPT = 5
 LOST_KEPT = 1000
 KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
@@ -64,7 +62,7 @@ def join_names(names: Iterable[str]) -> str:
     return ", ".join(first[:_NAMED]) + more
 
 
-class ClusterState(NotifyTables):
+class ClusterState(RecentRuns):
     """The agreed tables. Changed only by `apply`; everybody else reads."""
 
     def __init__(self) -> None:  # noqa: PLR0915 - one line for each table and index
@@ -82,8 +80,6 @@ class ClusterState(NotifyTables):
         self.versions: Table[tuple[Job, ...]] = Table()
         """Definitions as they were: the last 20 and those that open runs need, oldest first."""
         self.open_runs: Table[Run] = Table()
-        self.recent: Table[tuple[Run, ...]] = Table()
-        """The last final rows of each job, newest last."""
         self.lost: Table[Run] = Table()
         """Rows that the truth may still replace, oldest first."""
         self.unclosed: Table[Run] = Table()
@@ -115,16 +111,11 @@ class ClusterState(NotifyTables):
         self._after: dict[str, set[str]] = {}
         """Names of jobs to the ids of those that run after them."""
         self._due: SortedList[tuple[datetime, str]] = SortedList()
-        self._ended: SortedList[tuple[datetime, str]] = SortedList()
-        # Ids of paused jobs, and how the newest final rows of all jobs ended: to count without looking.
         self.paused_jobs: set[str] = set()
-        self.last_states: Counter[str] = Counter()
         self._by_job: dict[tuple[str, str], dict[str, Run]] = {}
         self._by_node: dict[str, dict[str, Run]] = {}
         self._by_flow: dict[str, dict[str, Run]] = {}
         self._queued: dict[str, Run] = {}
-        self._filed: dict[str, str] = {}
-        """Ids of recent rows to those of their jobs."""
         self._held: dict[str, dict[str, int]] = {}
         """Lock names to the runs that hold them, with the places these name."""
 
@@ -327,7 +318,7 @@ class ClusterState(NotifyTables):
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
         self._unlink(job)
-        self._file(job.id, ())
+        self._forget_recent(job.id)
         self.watches.pop(job.id, None)
         self.prune_versions(job.id)
 
@@ -341,9 +332,7 @@ class ClusterState(NotifyTables):
         """Take a row that was final, or that waited, among the open ones as it is now."""
         self.lost.pop(run.id, None)
         self.unclosed.pop(run.id, None)
-        if run.id in self._filed:
-            rows = self.recent.get(run.job_id, ())
-            self._file(run.job_id, [row for row in rows if row.id != run.id])
+        self._remove_recent(run)
         self.put_run(run)
 
     def close_run(self, run: Run) -> None:
@@ -361,32 +350,9 @@ class ClusterState(NotifyTables):
             while len(self.unclosed) > LOST_KEPT:
                 del self.unclosed[next(iter(self.unclosed))]
         if run.job_id in self.jobs:
-            rows = [row for row in self.recent.get(run.job_id, ()) if row.id != run.id]
-            rows = sorted([*rows, run], key=lambda row: row.id)
-            self._file(run.job_id, rows[-RECENT_KEPT:])
+            self._add_recent(self.jobs[run.job_id], run)
         if was_open is not None:
             self.prune_versions(run.job_id)
-
-    def _file(self, job_id: str, rows: Sequence[Run]) -> None:
-        """Make these the recent rows of a job."""
-        before = self.recent.get(job_id, ())
-        for row in before:
-            del self._filed[row.id]
-        if before:
-            self._ended.remove((before[-1].nominal_time, job_id))
-        self.last_states.subtract(str(row.state) for row in before[-1:])
-        self.last_states.update(str(row.state) for row in rows[-1:])
-        self._filed |= dict.fromkeys((row.id for row in rows), job_id)
-        if rows:
-            self._ended.add((rows[-1].nominal_time, job_id))
-            self.recent[job_id] = tuple(rows)
-        else:
-            self.recent.pop(job_id, None)
-
-    def drop_recent_after(self, job_id: str, at: datetime) -> None:
-        """Forget those of the job's last rows that are of a time after this."""
-        rows = self.recent.get(job_id, ())
-        self._file(job_id, [row for row in rows if row.nominal_time <= at])
 
     def put_version(self, job: Job) -> None:
         """Keep this definition as a version."""
@@ -423,9 +389,7 @@ class ClusterState(NotifyTables):
         self._by_flow = {}
         for run in self.open_runs.values():
             self._index(run)
-        self._filed = {row.id: id_ for id_, rows in self.recent.items() for row in rows}
-        self._ended = SortedList((rows[-1].nominal_time, id_) for id_, rows in self.recent.items())
-        self.last_states = Counter(str(rows[-1].state) for rows in self.recent.values())
+        self._index_recent()
 
     def check(self) -> None:
         """Raise AssertionError when an invariant does not hold."""
@@ -446,6 +410,7 @@ class ClusterState(NotifyTables):
         assert self._filed == fresh._filed, "recent rows are indexed"
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
         assert self._ended == fresh._ended, "last runs are indexed"
+        assert self._last_state == fresh._last_state, "last states are indexed"
         assert self.last_states == fresh.last_states, "last states are counted"
         for name, holders in self._held.items():
             # What comes back from a silent node holds its locks beside those who got them meanwhile.

@@ -1,0 +1,229 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""A job's result: the outcome of its newest due time, and the failures that it has not recovered from.
+
+This is `croncord.domain.outcome.job_outcome`, updated one finished run at a time. The state keeps only a few
+run records per job, and a job may run on hundreds of nodes, so the result holds a short entry per node. Pure.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
+from typing import Final, Self
+
+import msgspec
+
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import Node, Target, Value
+from croncord.domain.outcome import WORST_FIRST
+from croncord.domain.policy import matches, overlap_scope
+from croncord.domain.run import Run
+
+TROUBLES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
+"""The states after which a job is failing until it succeeds."""
+_ON_PURPOSE: Final = frozenset(
+    {
+        Reason.PAUSED,
+        Reason.CLUSTER_PAUSED,
+        Reason.CALENDAR,
+        Reason.OUTSIDE_DATES,
+        Reason.REFUSED,
+        Reason.DELETED,
+        Reason.RESTORED,
+        Reason.CLOCK_SET_BACK,
+        Reason.DEPENDENCY_FAILED,
+    }
+)
+"""Reasons for a skip that say nothing about the health of the skipped job."""
+_RANK: Final = {state: rank for rank, state in enumerate(WORST_FIRST)}
+
+
+class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
+    """The fields of a finished run that a job's result needs."""
+
+    id: str
+    state: RunState
+    target: str
+    shard_count: int
+    nominal_time: datetime
+    decided_at: datetime
+    is_rerun: bool
+    fence: int
+    finished_at: datetime | None
+    exit_code: int | None
+
+    @classmethod
+    def of(cls, run: Run) -> Self:
+        """Return the entry of a finished run."""
+        return cls(
+            id=run.id,
+            state=run.state,
+            target=run.target,
+            shard_count=run.shard_count,
+            nominal_time=run.nominal_time,
+            decided_at=run.decided_at,
+            is_rerun=bool(run.rerun_of),
+            fence=run.fence,
+            finished_at=run.finished_at,
+            exit_code=run.exit_code,
+        )
+
+    @property
+    def order(self) -> tuple[datetime, datetime, bool, int]:
+        """Sort key: by due time, then in the order of events."""
+        return self.nominal_time, self.decided_at, self.is_rerun, self.fence
+
+
+class JobResult(Value, frozen=True, kw_only=True):
+    """What a job's finished runs add up to. A scope is a node if each has its own runs, else empty."""
+
+    latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """The runs of the newest due time: the newest one for each `lane/node`."""
+    conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """By scope, the newest run that succeeded or is in `TROUBLES`."""
+    dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """By scope, the last run that was skipped unintentionally since the conclusive one finished."""
+    succeeded_at: datetime | None = None
+    """When the job last finished successfully on all of its nodes."""
+
+    @property
+    def worst(self) -> RunEntry | None:
+        """The run that decides the job's state."""
+        return worst_entry(self.latest.values())
+
+    @property
+    def text(self) -> str:
+        """For example "failed on 1 of 4 nodes"; empty without runs."""
+        return describe_entries(self.latest.values()) if self.latest else ""
+
+    def failures(self, target: Target, nodes: Mapping[str, Node]) -> list[RunEntry]:
+        """Return the runs in `TROUBLES` that no success on their node has followed."""
+        found = {it.id: it for it in self.latest.values() if it.state in TROUBLES}
+        found |= {it.id: it for it in self.conclusive.values() if it.state in TROUBLES}
+        scopes = ((overlap_scope(target, it.target), it) for it in found.values())
+        return [it for scope, it in scopes if is_current_scope(scope, target, nodes)]
+
+
+def worst_state(states: Iterable[RunState]) -> RunState:
+    """Return the state that stands for several runs: an active one, else the worst."""
+    return min(states, key=_RANK.__getitem__)
+
+
+def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
+    """Return the newest of the runs with the worst state."""
+    if len(entries) < 2:
+        return next(iter(entries), None)
+    state = worst_state(it.state for it in entries)
+    return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
+
+
+def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
+    """Describe one run per node, as in "failed on 1 of 4 nodes"; `nodes` if some runs are not given."""
+    state, total = worst_state(states), max(len(states), nodes)
+    word = state.replace("_", " ")
+    count = sum(it is state for it in states)
+    return word if total == 1 else f"{word} on {count} of {total} nodes"
+
+
+def describe_entries(entries: Collection[RunEntry]) -> str:
+    """Describe one or more runs of a job by the worst of them."""
+    states = [it.state for it in entries]
+    if len({it.target for it in entries}) == len(states):
+        return describe_states(states, max(it.shard_count for it in entries))
+    state = worst_state(states)
+    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
+
+
+def is_current_scope(scope: str, target: Target, nodes: Mapping[str, Node]) -> bool:
+    """Whether the job can still succeed there: not on a node that left or no longer matches."""
+    if not scope:
+        return True
+    return (
+        overlap_scope(target, scope) == scope and scope in nodes and matches(target, nodes[scope])
+    )
+
+
+def was_never_due(run: Run) -> bool:
+    """Whether a delayed run was canceled before its time. It is no result of the job."""
+    return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
+
+
+def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, Node]) -> JobResult:
+    """Return the result after a run has finished, or after its record was corrected."""
+    if was_never_due(run):
+        return result
+    entry, scope = RunEntry.of(run), overlap_scope(target, run.target)
+    conclusive, dropped = result.conclusive, result.dropped
+    latest = _with_latest(result.latest, entry, run.inherited.lane)
+    if len(latest) == 1:  # once per due time, not once per node
+        conclusive, dropped = (
+            {key: it for key, it in entries.items() if is_current_scope(key, target, nodes)}
+            for entries in (conclusive, dropped)
+        )
+    if run.state is RunState.SUCCEEDED or run.state in TROUBLES:
+        conclusive = _with_newer(conclusive, scope, entry, replaces=[""])
+        dropped = {key: it for key, it in dropped.items() if key not in ("", scope)}
+    else:
+        if any(it.id == run.id for it in conclusive.values()):  # a lost run turned out to be killed
+            conclusive = _without(conclusive, run.id)
+        if run.state is RunState.SKIPPED and run.reason not in _ON_PURPOSE:
+            dropped = dropped | {scope: entry}
+    result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
+    if conclusive.get(scope) is entry and _completes_success(result, entry, target, nodes):
+        ended = run.finished_at or run.decided_at
+        return msgspec.structs.replace(
+            result, succeeded_at=max(ended, result.succeeded_at or ended)
+        )
+    return result
+
+
+def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, lane: str) -> dict[str, RunEntry]:
+    key, other = f"{lane}/{entry.target}", next(iter(latest.values()), None)
+    if other is None or other.nominal_time < entry.nominal_time:
+        return {key: entry}
+    if other.nominal_time > entry.nominal_time:
+        return latest
+    # A run for no particular node stands for all of them.
+    same = [f"{lane}/"] if entry.target else [it for it in latest if it.startswith(key)]
+    return _with_newer(latest, key, entry, replaces=same)
+
+
+def _with_newer(
+    entries: dict[str, RunEntry], key: str, entry: RunEntry, *, replaces: Iterable[str]
+) -> dict[str, RunEntry]:
+    """Store the entry in place of those under `key` and `replaces`, unless one of them is newer."""
+    rivals = {it for it in (key, *replaces) if it in entries}
+    if any(entries[it].id != entry.id and entries[it].order > entry.order for it in rivals):
+        return entries
+    changed = entries | {key: entry}
+    for it in rivals - {key}:
+        del changed[it]
+    return changed
+
+
+def _completes_success(
+    result: JobResult, entry: RunEntry, target: Target, nodes: Mapping[str, Node]
+) -> bool:
+    if entry.state is not RunState.SUCCEEDED:
+        return False
+    done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
+    return done >= entry.shard_count and not result.failures(target, nodes)
+
+
+def without_run(result: JobResult, run_id: str) -> JobResult:
+    """Return the result without a lost run that is active again."""
+    return msgspec.structs.replace(
+        result,
+        latest=_without(result.latest, run_id),
+        conclusive=_without(result.conclusive, run_id),
+    )
+
+
+def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry]:
+    return {key: it for key, it in entries.items() if it.id != run_id}
+
+
+def result_of_runs(runs: Iterable[Run], target: Target, nodes: Mapping[str, Node]) -> JobResult:
+    """Return the result of the given finished runs."""
+    result = JobResult()
+    for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
+        result = with_run(result, run, target, nodes)
+    return result

@@ -1,0 +1,127 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The last finished runs and the result of each job: a part of the cluster state."""
+
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+
+from sortedcontainers import SortedList
+
+from croncord.domain.job_result import (
+    JobResult,
+    result_of_runs,
+    was_never_due,
+    with_run,
+    without_run,
+)
+from croncord.domain.model import Job, Node
+from croncord.domain.run import Run
+from croncord.state.notify_tables import NotifyTables
+from croncord.state.table import Table
+
+RECENT_KEPT = 5
+
+
+class RecentRuns(NotifyTables):
+    """A base class of `croncord.state.state.ClusterState`."""
+
+    level: int
+    jobs: Table[Job]
+    nodes: Table[Node]
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.recent: Table[tuple[Run, ...]] = Table()
+        """The last finished runs of each job, sorted by id. For a job's state, use `result_of`."""
+        self.results: Table[JobResult] = Table()
+        """By job id, for jobs that finished a run at feature level 4 or later."""
+        self.last_states: Counter[str] = Counter()
+        """The number of jobs with each `last_state`."""
+        self._last_state: dict[str, str] = {}
+        self._ended: SortedList[tuple[datetime, str]] = SortedList()
+        self._filed: dict[str, str] = {}
+        """The job id of each run in `recent`."""
+
+    def result_of(self, job_id: str) -> JobResult:
+        """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""
+        if (result := self.results.get(job_id)) is not None:
+            return result
+        job = self.jobs.get(job_id)
+        if job is None:
+            return JobResult()
+        return result_of_runs(self.recent.get(job_id, ()), job.spec.target, self.nodes)
+
+    def last_state(self, job_id: str) -> str | None:
+        """Return the state of `result_of(job_id).worst`, from an index."""
+        return self._last_state.get(job_id)
+
+    def drop_recent_after(self, job_id: str, at: datetime) -> None:
+        """Forget the job's recent runs that were due after this time."""
+        rows = self.recent.get(job_id, ())
+        if rows and rows[-1].nominal_time > at:
+            self.results.pop(job_id, None)
+        self._file(job_id, [row for row in rows if row.nominal_time <= at])
+
+    def _add_recent(self, job: Job, run: Run) -> None:
+        if self.level >= 4:
+            self.results[job.id] = with_run(
+                self.result_of(job.id), run, job.spec.target, self.nodes
+            )
+        rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
+        self._file(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
+
+    def _remove_recent(self, run: Run) -> None:
+        if run.job_id in self.results:
+            result = without_run(self.results[run.job_id], run.id)
+            if result.latest:
+                self.results[run.job_id] = result
+            else:
+                del self.results[run.job_id]
+        rows = self.recent.get(run.job_id, ())
+        self._file(run.job_id, [row for row in rows if row.id != run.id])
+
+    def _forget_recent(self, job_id: str) -> None:
+        self.results.pop(job_id, None)
+        self._file(job_id, ())
+
+    def _file(self, job_id: str, rows: Sequence[Run]) -> None:
+        """Replace the recent runs of a job, and update the indexes."""
+        before = self.recent.get(job_id, ())
+        for row in before:
+            del self._filed[row.id]
+        if before:
+            self._ended.remove((before[-1].nominal_time, job_id))
+        self._filed |= dict.fromkeys((row.id for row in rows), job_id)
+        if rows:
+            self._ended.add((rows[-1].nominal_time, job_id))
+            self.recent[job_id] = tuple(rows)
+        else:
+            self.recent.pop(job_id, None)
+        self._index_last_state(job_id)
+
+    def _index_last_state(self, job_id: str) -> None:
+        if (old := self._last_state.pop(job_id, None)) is not None:
+            self.last_states[old] -= 1
+        rows = self.recent.get(job_id, ())
+        if job_id not in self.results and _last_run_decides(rows):
+            state = rows[-1].state
+        elif (worst := self.result_of(job_id).worst) is not None:
+            state = worst.state
+        else:
+            return
+        self._last_state[job_id] = str(state)
+        self.last_states[str(state)] += 1
+
+    def _index_recent(self) -> None:
+        self._filed = {row.id: id_ for id_, rows in self.recent.items() for row in rows}
+        self._ended = SortedList((rows[-1].nominal_time, id_) for id_, rows in self.recent.items())
+        self._last_state, self.last_states = {}, Counter()
+        for job_id in self.recent.keys() | self.results.keys():
+            self._index_last_state(job_id)
+
+
+def _last_run_decides(rows: Sequence[Run]) -> bool:
+    """Whether the last run is alone at its due time: a shortcut for loading large, older snapshots."""
+    if not rows or was_never_due(rows[-1]):
+        return False
+    return len(rows) == 1 or rows[-2].nominal_time < rows[-1].nominal_time
