@@ -12,6 +12,8 @@ from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.cli.wire import path_of
 from croncord.errors import NotFound
 
+_TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab webhook"}
+
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `webhook` and its verbs."""
@@ -26,7 +28,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "create",
         connected(create_address),
         "create a webhook or ping URL for a job; the URL is printed only once",
-        example="croncord webhook create deploy gitlab\ncroncord webhook create mainframe-dump host --report",
+        example="croncord webhook create deploy ci --respect-pauses\n"
+        "croncord webhook create deploy repo --sender github --branch main\n"
+        "croncord webhook create mainframe-dump host --report",
     )
     create.add_argument("job", metavar="JOB", help="job name")
     create.add_argument(
@@ -36,6 +40,29 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--report",
         action="store_true",
         help="create a ping URL instead: an external job calls it to report its runs (heartbeat monitoring)",
+    )
+    create.add_argument(
+        "--sender",
+        choices=tuple(_TYPES),
+        help="accept the repository events of GitHub or GitLab; their secret is printed below the URL",
+    )
+    create.add_argument(
+        "--event",
+        action="append",
+        metavar="GLOB",
+        help="repository event that starts the job, such as release.published; repeatable (default: push)",
+    )
+    create.add_argument(
+        "--branch",
+        action="append",
+        metavar="GLOB",
+        help="start the job only for this branch, or for a ref such as 'refs/tags/v*'; repeatable",
+    )
+    create.add_argument(
+        "--respect-pauses",
+        action="store_true",
+        help="start no run while the job or cluster is paused, or while a calendar or the job's "
+        "start or end date blocks it",
     )
     listing = add_verb(
         verbs,
@@ -61,15 +88,29 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def create_address(client: Client, args: argparse.Namespace) -> None:
-    """Print a new address, alone on standard output."""
+    """Print a new URL and, below it, its shared secret if it has one."""
     purpose = "report" if args.report else "start"
+    options = {
+        "sender": args.sender,
+        "events": args.event,
+        "branches": args.branch,
+        "respect_pauses": args.respect_pauses,
+    }
+    given = {name: value for name, value in options.items() if value}  # older nodes know none
     made = await client.post(
-        path_of("jobs", args.job, "addresses"), {"name": args.name, "purpose": purpose}
+        path_of("jobs", args.job, "addresses"), {"name": args.name, "purpose": purpose} | given
     )
     if args.json:
         say_json(made)
         return
     say(made["url"])
+    if made.get("secret"):
+        say(made["secret"])
+        note(
+            "Enter the URL (first line) and the secret (second line) in the repository's webhook "
+            "settings. They will not be shown again."
+        )
+        return
     does = "reports a successful run of" if args.report else "starts"
     note(
         f"A POST request to this URL {does} {words.cell(args.job)}. The URL will not be shown again."
@@ -86,13 +127,31 @@ async def list_addresses(client: Client, args: argparse.Namespace) -> None:
     columns = [
         Column("ID", lambda it: it["id"]),
         Column("NAME", lambda it: words.cell(it["name"])),
-        Column("TYPE", lambda it: {"start": "webhook", "report": "ping URL"}[it["purpose"]]),
+        Column("TYPE", _type),
+        Column("OPTIONS", lambda it: words.cell(_options(it))),
         Column("CREATED", lambda it: words.relative(it["created_at"], now)),
         Column("CREATED BY", lambda it: words.cell(it["created_by"])),
         Column("LAST USED", lambda it: words.relative(it["used_at"], now).replace("-", "never")),
         Column("PROBLEM", lambda it: words.cell(it["problem"])),
     ]
     say_table(columns, found["items"], "The job has no webhooks or ping URLs.")
+
+
+def _type(address: dict[str, Any]) -> str:
+    if address["purpose"] == "report":
+        return "ping URL"
+    return _TYPES.get(address.get("sender", ""), "webhook")
+
+
+def _options(address: dict[str, Any]) -> str:
+    options = [
+        f"{name}: {', '.join(address[name])}"
+        for name in ("events", "branches")
+        if address.get(name)
+    ]
+    if address.get("respect_pauses"):
+        options.append("respects pauses")
+    return "; ".join(options)
 
 
 async def withdraw_address(client: Client, args: argparse.Namespace) -> None:

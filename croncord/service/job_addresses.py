@@ -1,27 +1,30 @@
-"""Secret addresses of a job, for pipelines and other programs that have no token.
+"""Webhooks and ping URLs: secret URLs of a job, for programs that have no API token.
 
-Who has one that starts the job may do so with values and see how those runs ended, and nothing else. One for
-reports takes word of a job that runs elsewhere. Both are used on behalf of who made them, so they are worth
-nothing once they may not run the job any more.
+A webhook starts the job and reports the results of those runs, and allows nothing else. A ping URL receives
+reports from an external job. Both act with their creator's permissions, so they stop working when the creator
+can no longer run the job.
 """
 
 import hmac
 import logging
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from croncord.domain.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Job, Name, Parameter, Value
+from croncord.domain.repository_events import EVENT_VARIABLES, PAYLOAD_PARAMETER, RepositoryEvent
+from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
 from croncord.domain.run import Run
 from croncord.domain.validation import look_alike_errors, name_errors
-from croncord.errors import Forbidden, Invalid, NotFound
+from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller
-from croncord.service.given_files import Files
+from croncord.service.given_files import Files, GivenFile
+from croncord.service.idempotency import handling_repetition
 from croncord.service.jobs import JobService
 from croncord.service.lookup import find_job
 from croncord.service.people import sha256
@@ -36,15 +39,26 @@ _PURPOSE: Final = "the end of a run"
 _PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(
     {"start": "/api/v1/start", "report": "/api/v1/ping"}
 )
+_KEY_CHARACTERS_MAX: Final = 128
+Sender = Literal["generic", Forge]
 _log = logging.getLogger(__name__)
 
 
 class NewJobAddress(Value, frozen=True, kw_only=True):
-    """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job."""
+    """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job.
+
+    A webhook whose `sender` is `github` or `gitlab` accepts that service's repository events. `events`
+    (default: `push`) and `branches` are glob patterns that select the events that start the job. With
+    `respect_pauses`, pauses, calendars and the job's start and end dates stop the webhook.
+    """
 
     name: Name
     """What it is for: `gitlab`."""
     purpose: AddressPurpose = "start"
+    sender: Sender = "generic"
+    events: Globs = ()
+    branches: Globs = ()
+    respect_pauses: bool = False
 
 
 class JobAddressView(View, frozen=True, kw_only=True):
@@ -55,6 +69,10 @@ class JobAddressView(View, frozen=True, kw_only=True):
     created_at: Time
     created_by: str
     purpose: AddressPurpose
+    sender: Sender
+    events: list[str]
+    branches: list[str]
+    respect_pauses: bool
     used_at: Time | None
     begun_at: Time | None
     """When a run elsewhere began whose end was not reported yet."""
@@ -92,6 +110,17 @@ class Started(NamedTuple):
     """Lets who has it ask how the run does."""
 
 
+class Webhook(NamedTuple):
+    """A webhook whose URL a request has presented."""
+
+    job_id: str
+    address: JobAddress
+    parameters: tuple[Parameter, ...]
+    """The job's parameters."""
+    secret: str
+    """The secret shared with GitHub or GitLab; empty for a generic webhook."""
+
+
 class JobAddressService:
     """Keeps secret addresses of jobs, and starts jobs through them."""
 
@@ -113,16 +142,24 @@ class JobAddressService:
         return [self._view(job, address) for address in agreed.addresses.get(job.id, ())]
 
     async def create(self, caller: Caller, ref: str, fields: Json, site: str) -> Json:
-        """Make an address; its `url` is in this answer and nowhere else.
+        """Make an address; its `url` and `secret` are in this answer and nowhere else.
 
         `site` is where our paths begin.
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         wanted = read_fields(NewJobAddress, fields)
         name = wanted.name
-        if errors := [*name_errors(name), *look_alike_errors(name)]:
+        if errors := [*name_errors(name), *look_alike_errors(name), *_option_errors(wanted)]:
             raise Invalid(errors)
         key, address_id = secrets.token_urlsafe(24), secrets.token_hex(6)
+        hook = None
+        if wanted.sender != "generic":
+            hook = RepositoryHook(
+                sender=wanted.sender,
+                salt=secrets.token_urlsafe(24),
+                events=wanted.events or ("push",),
+                branches=wanted.branches,
+            )
         made: JobAddress = await self._state_client.propose(
             lambda at: PutJobAddress(
                 at=at,
@@ -135,12 +172,14 @@ class JobAddressService:
                     created_at=at,
                     created_by=caller.name,
                     purpose=wanted.purpose,
+                    respect_pauses=wanted.respect_pauses,
+                    repository=hook,
                 ),
             ),
             draws_secret=True,
         )
-        view = self._view(job, made)
-        return view | {"url": f"{site}{_PATHS[wanted.purpose]}/{job.id}/{key}"}
+        url = f"{site}{_PATHS[wanted.purpose]}/{job.id}/{key}"
+        return self._view(job, made) | {"url": url, "secret": _shared_secret(made, key)}
 
     async def withdraw(self, caller: Caller, ref: str, address_id: str) -> None:
         """Make an address worthless. Raises NotFound."""
@@ -155,56 +194,84 @@ class JobAddressService:
         maker = self._access.maker(address.created_by, address.created_at)
         may_run = maker is not None and maker.may_job("run", job.spec.tags)
         problem = "" if may_run else _problem(address)
-        fields: Json = write_fields(JobAddressView.of(address, problem=problem))
+        hook = address.repository
+        view = JobAddressView.of(
+            address,
+            problem=problem,
+            sender=hook.sender if hook else "generic",
+            events=list(hook.events) if hook else [],
+            branches=list(hook.branches) if hook else [],
+        )
+        fields: Json = write_fields(view)
         return fields
 
     # For who has an address
 
-    async def asks_for(self, job_id: str, key: str, remote: str) -> tuple[Parameter, ...]:
-        """Return what the job of that address asks for: before a body is read that may be large.
+    async def webhook(self, job_id: str, key: str, remote: str) -> Webhook:
+        """Return the webhook of a URL. Call this before reading a body that may be large.
 
-        Raises as `start` does.
+        Raises NotFound for a wrong key, Throttled after many, and Forbidden if the webhook's creator
+        can no longer run the job.
         """
         address = await self.find(job_id, key, remote, "start")
         self.confirm(job_id, address)
-        return self._state_client.state.jobs[job_id].spec.parameters
+        parameters = self._state_client.state.jobs[job_id].spec.parameters
+        return Webhook(job_id, address, parameters, _shared_secret(address, key))
 
     async def start(
         self,
-        job_id: str,
-        key: str,
+        webhook: Webhook,
         remote: str,
         *,
-        environment: dict[str, str] | None = None,
-        parameters: Mapping[str, Any] | None = None,
-        files: Files | None = None,
-        idempotency_key: str = "",
+        environment: dict[str, str],
+        parameters: Mapping[str, Any],
+        files: Files,
+        idempotency_key: str,
     ) -> Started:
-        """Start the job of that address; the same idempotency key gives the first run.
-
-        Raises NotFound for a wrong key and Throttled after many, Forbidden when who made the address
-        may not run the job any more.
-        """
-        address = await self.find(job_id, key, remote, "start")
+        """Start the webhook's job. A repeated request with its idempotency key returns the first run."""
+        job_id, address = webhook.job_id, webhook.address
+        caller = self.caller_of(job_id, address, remote)
+        if address.repository is None:
+            _reject_event_variables(self._state_client.state.jobs[job_id], environment)
         token = caller_check.set(lambda: self.confirm(job_id, address))
         try:
             run = await self._jobs.run(
-                self.caller_of(job_id, address, remote),
+                caller,
                 job_id,
                 environment=environment,
                 parameters=parameters,
                 files=files,
-                idempotency_key=idempotency_key and f"{address.id}:{idempotency_key}",
+                idempotency_key=idempotency_key and _scoped_key(address, idempotency_key),
                 address_id=address.id,
             )
         finally:
             caller_check.reset(token)
         return Started(run["id"], _proof(address, run["id"]))
 
+    async def start_for_event(
+        self,
+        webhook: Webhook,
+        remote: str,
+        event: RepositoryEvent,
+        payload: GivenFile,
+        idempotency_key: str,
+    ) -> Started:
+        """Start the webhook's job for an authenticated GitHub or GitLab event."""
+        wants_payload = any(it.name == PAYLOAD_PARAMETER for it in webhook.parameters)
+        with handling_repetition():
+            return await self.start(
+                webhook,
+                remote,
+                environment=event.variables(),
+                parameters={},
+                files={PAYLOAD_PARAMETER: payload} if wants_payload else {},
+                idempotency_key=idempotency_key,
+            )
+
     async def outcome(self, job_id: str, started: Started, remote: str, site: str) -> Json:
         """Say how a run does that was started through an address of the job.
 
-        `site` is where our paths begin. Raises as `start` does.
+        `site` is where our paths begin. Raises as `webhook` does.
         """
         run_id, proof = started
         guess = guess_from(remote, run_id)
@@ -245,6 +312,46 @@ class JobAddressService:
             )
         name = f"address:{address.name}"
         return replace(maker, name=name, address=remote, scopes=("run",), session=None)
+
+
+def _option_errors(wanted: NewJobAddress) -> Iterator[FieldError]:
+    if wanted.purpose == "report":
+        if wanted.sender != "generic":
+            yield FieldError("sender", "applies only to webhooks, not to ping URLs")
+        if wanted.respect_pauses:
+            yield FieldError("respect_pauses", "applies only to webhooks, not to ping URLs")
+    for field, globs in (("events", wanted.events), ("branches", wanted.branches)):
+        if globs and wanted.sender == "generic":
+            yield FieldError(field, "can be filtered only if the sender is GitHub or GitLab")
+        elif bad := next((it for it in globs if " " in it or it.startswith("!")), None):
+            message = f"{bad!r} is not valid: a pattern cannot contain spaces or begin with `!`"
+            yield FieldError(field, message)
+
+
+def _shared_secret(address: JobAddress, key: str) -> str:
+    """Derive the secret from the stored salt and the URL's key, of which only a digest is stored.
+
+    Neither a leaked URL nor a leaked backup reveals it, and a new cluster secret does not affect it.
+    """
+    hook = address.repository
+    return derive(hook.salt.encode(), "webhook secret", key) if hook else ""
+
+
+def _reject_event_variables(job: Job, environment: Mapping[str, str]) -> None:
+    """Keep the holder of a generic webhook from imitating an authenticated repository event."""
+    defined = {*job.spec.environment, *(parameter.name for parameter in job.spec.parameters)}
+    if names := sorted(EVENT_VARIABLES & environment.keys() - defined):
+        raise Forbidden(
+            f"cannot set {', '.join(names)}: the job does not define these variables",
+            hint="Add the variables to the job's `environment`, with default values.",
+        )
+
+
+def _scoped_key(address: JobAddress, key: str) -> str:
+    """Return a key that is unique to the webhook and valid exactly if the caller's key is."""
+    scoped = f"{address.id}:{key}"
+    fits_alone = len(key) <= _KEY_CHARACTERS_MAX < len(scoped) and key.isprintable()
+    return f"{address.id}#{sha256(key)}" if fits_alone else scoped
 
 
 def _problem(address: JobAddress) -> str:

@@ -14,6 +14,7 @@ import msgspec
 from croncord.domain.credentials import Scope, Secret
 from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.repository_events import EVENT_VARIABLES
 from croncord.domain.run import Run
 from croncord.domain.validation import composed, look_alike_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
@@ -153,9 +154,10 @@ def require_variables(caller: Caller, job: Job, environment: Mapping[str, str]) 
     """Raise Forbidden for variables of a run that only who may edit the job may set.
 
     A variable can be code: a shell runs `BASH_ENV`, the loader `LD_PRELOAD`. So who may only start the
-    job gives other values to what it names itself.
+    job gives other values to what it names itself. They can also create a GitHub or GitLab webhook, so
+    they may set its variables, as a rerun does.
     """
-    others = environment.keys() - job.spec.environment.keys()
+    others = environment.keys() - job.spec.environment.keys() - EVENT_VARIABLES
     others -= {parameter.name for parameter in job.spec.parameters}
     if others and not caller.may_define(job.spec):
         raise Forbidden(

@@ -10,14 +10,22 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Parameter, Value
-from croncord.errors import FieldError, Invalid, Malformed
+from croncord.domain.repository_events import FORGE_NAMES, why_ignored
+from croncord.errors import FieldError, Forbidden, Invalid, Malformed, TooLarge
 from croncord.service.given_files import Files, GivenFile
-from croncord.service.job_addresses import JobAddressView, NewJobAddress, RunOutcome, Started
+from croncord.service.job_addresses import (
+    JobAddressView,
+    NewJobAddress,
+    RunOutcome,
+    Started,
+    Webhook,
+)
 from croncord.service.views import View
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
 from croncord.web.api.jobs import JOB
+from croncord.web.api.repository_deliveries import read_delivery, sender_of
 from croncord.web.api.waiting import WaitQuery, wait_for_end
 from croncord.web.forms import MULTIPART, files_of, form_of, pieces_of, store
 from croncord.web.visit import site_of
@@ -35,11 +43,20 @@ class JobAddressList(View, frozen=True, kw_only=True):
 class NewJobAddressAnswer(JobAddressView, frozen=True, kw_only=True):
     """A new webhook or ping URL.
 
-    `url` contains the secret key and is returned only in this response.
+    `url` contains the secret key and is returned only in this response. So is `secret`, which you enter
+    in GitHub or GitLab. It is empty for other senders.
     """
 
     url: str
     """The secret address. It is in this answer only."""
+    secret: str
+
+
+class IgnoredDelivery(View, frozen=True, kw_only=True):
+    """Response to a GitHub or GitLab event that starts no run. `summary` gives the reason."""
+
+    ignored: bool
+    summary: str
 
 
 class StartBody(Value, frozen=True, kw_only=True):
@@ -76,24 +93,38 @@ async def withdraw(call: Call[NoQuery]) -> web.Response:
 
 async def start(call: Call[WaitQuery]) -> web.Response:
     """POST /start/{job_id}/{key}."""
-    job_id, address_key, remote = (
-        call.part("job_id"),
-        call.part("key"),
-        auth.address_of(call.request),
-    )
-    asked = await call.services.addresses.asks_for(job_id, address_key, remote)
-    wanted, files = await _wanted(call, asked)
-    key = wanted.idempotency_key or call.request.headers.get("Idempotency-Key", "")
-    started = await call.services.addresses.start(
-        job_id,
-        address_key,
-        remote,
-        environment=wanted.environment,
-        parameters=wanted.parameters,
-        files=files,
-        idempotency_key=key,
-    )
+    addresses, remote = call.services.addresses, auth.address_of(call.request)
+    webhook = await addresses.webhook(call.part("job_id"), call.part("key"), remote)
+    hook = webhook.address.repository
+    if hook is None:
+        return await _outcome(call, await _start_generic(call, webhook))
+    event, payload, key = await read_delivery(call.request, hook.sender, webhook.secret)
+    if reason := why_ignored(hook, event):
+        return json_answer(IgnoredDelivery(ignored=True, summary=f"no run started: {reason}"))
+    started = await addresses.start_for_event(webhook, remote, event, payload, key)
     return await _outcome(call, started)
+
+
+async def _start_generic(call: Call[WaitQuery], webhook: Webhook) -> Started:
+    request = call.request
+    try:
+        wanted, files = await _wanted(call, webhook.parameters)
+        return await call.services.addresses.start(
+            webhook,
+            auth.address_of(request),
+            environment=wanted.environment,
+            parameters=wanted.parameters,
+            files=files,
+            idempotency_key=wanted.idempotency_key or request.headers.get("Idempotency-Key", ""),
+        )
+    except (Invalid, Forbidden, TooLarge) as error:
+        if sender := sender_of(request):
+            name = FORGE_NAMES[sender]
+            error.hint = (
+                f"To receive {name} events, create a webhook with the type {name} in the web UI, or "
+                f"with `croncord webhook create JOB NAME --sender {sender}`. {error.hint}"
+            ).strip()
+        raise
 
 
 async def look_again(call: Call[WaitQuery]) -> web.Response:

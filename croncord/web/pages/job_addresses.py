@@ -1,7 +1,8 @@
-"""The secret addresses of a job: make one, see when they were used, withdraw them."""
+"""The page that creates, lists and revokes a job's webhooks and ping URLs."""
 
 from aiohttp import web
 
+from croncord.domain.repository_events import FORGE_NAMES
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.service.views import Json
 from croncord.web import auth
@@ -9,6 +10,8 @@ from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.query import job_path
 from croncord.web.visit import site_of
+
+_FIELDS = ("name", "purpose", "events", "branches", "respect_pauses")
 
 
 class JobAddressesPage:
@@ -35,12 +38,11 @@ class JobAddressesPage:
         """Make one and show it, this once."""
         caller, ref = auth.caller(request), request.match_info["job"]
         post = await form_of(request)
-        name, purpose = (str(post.get(field, "")).strip() for field in ("name", "purpose"))
-        fields = {"name": name, "purpose": purpose or "start"}
+        typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
         try:
-            made = await self._addresses.create(caller, ref, fields, site_of(request))
+            made = await self._addresses.create(caller, ref, _request(typed), site_of(request))
         except (Invalid, Conflict) as error:
-            return await self._page(request, name, error)
+            return await self._page(request, typed, error)
         return await self._page(request, made=made)
 
     async def withdraw(self, request: web.Request) -> web.Response:
@@ -54,19 +56,35 @@ class JobAddressesPage:
     async def _page(
         self,
         request: web.Request,
-        typed: str = "",
+        typed: dict[str, str] | None = None,
         error: CronCordError | None = None,
         *,
         made: Json | None = None,
     ) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
-        wrong = [each.message for each in getattr(error, "errors", ())]
+        errors: dict[str, list[str]] = {}
+        for each in error.errors if isinstance(error, Invalid) else ():
+            errors.setdefault(each.field, []).append(each.message)
+        can_respect_pauses = self._frame.services.replica.state.level >= 4
         context = {
             "job": await self._frame.services.jobs.get(caller, ref),
             "addresses": await self._addresses.list(caller, ref),
-            "typed": typed,
-            "problem": "; ".join(wrong) or (error.message if error else ""),
+            "typed": typed or {"respect_pauses": can_respect_pauses},
+            "error": error,
+            "errors": errors,
             "made": made,
         }
         status = error.status if error else 200
         return await self._frame.page(request, "job_addresses.html", context, status=status)
+
+
+def _request(typed: dict[str, str]) -> Json:
+    """Return the API's fields for the form, whose field `purpose` also selects the sender."""
+    kind = typed["purpose"] or "start"
+    return {
+        "name": typed["name"],
+        "sender" if kind in FORGE_NAMES else "purpose": kind,
+        "events": typed["events"].replace(",", " ").split(),
+        "branches": typed["branches"].replace(",", " ").split(),
+        "respect_pauses": bool(typed["respect_pauses"]) and kind != "report",
+    }

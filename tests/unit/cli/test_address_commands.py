@@ -31,3 +31,17 @@ def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
     assert croncord("webhook", "revoke", "deploy", "ci")[0] == 5
     with pytest.raises(urllib.request.HTTPError, match="404"):
         post(out.strip())
+
+
+def test_repository_webhook_prints_its_secret_and_lists_its_options(croncord, node):
+    node.do(node.office.job("deploy"))
+    options = ("--sender", "gitlab", "--branch", "main", "--branch", "v*", "--respect-pauses")
+    url, secret = croncord("webhook", "create", "deploy", "repo", *options)[1].split()
+    payload = b'{"object_kind": "push", "ref": "refs/heads/main"}'
+    request = urllib.request.Request(url, payload, {"X-Gitlab-Token": secret})  # noqa: S310
+    with urllib.request.urlopen(request) as answer:  # noqa: S310
+        assert answer.status == 202
+    shown = croncord("webhook", "list", "deploy")[1]
+    assert "GitLab webhook" in shown
+    assert "events: push; branches: main, v*; respects pauses" in shown
+    assert secret not in shown

@@ -111,7 +111,10 @@ async def address(door, endpoint):
     job_id, key = made["url"].split("/")[-2:]
     started = Started("", "")
     if "/started/" in endpoint.path:
-        started = await services.addresses.start(job_id, key, "")
+        webhook = await services.addresses.webhook(job_id, key, "")
+        started = await services.addresses.start(
+            webhook, "", environment={}, parameters={}, files={}, idempotency_key=""
+        )
     if endpoint.path.endswith(("/approve", "/refuse")):
         await services.jobs.patch(ADMIN, "backup", {"approver": "operator"})
     run = (await door.office.run())["id"]
