@@ -219,7 +219,11 @@ class Notice(_Value, frozen=True, kw_only=True):
     since: _Moment | None = None
     """Of `late`: since when nothing succeeded."""
     more: int = 0
-    """Of `missed`: so many further ticks of the same minute are told of with this one."""
+    """How many more runs (`missed`) or deadlines (`too_long`) this notification covers."""
+    source: Annotated[str, level.since(4)] = ""
+    """Of `missed`: what caused the run, a value of `croncord.domain.gates.Source`."""
+    leaves_alert_open: Annotated[bool, level.since(4)] = False
+    """Of `success`: the run was for an older due time than that of an open alert."""
     detail: str = ""
     excerpt: str = ""
     """The end of the output; secrets are masked in it."""
@@ -258,6 +262,19 @@ class Delivery(_Value, frozen=True, kw_only=True):
     """Who of several receivers is still to get it, once others have; empty: all of them."""
 
 
+class Unmet(_Value, frozen=True, kw_only=True):
+    """A due time for which a job with a deadline has no success, because a run did not succeed."""
+
+    due: _Moment
+    scope: str = ""
+    """The node, if the run was that of an every-node job with the deadline."""
+    job_id: str
+    """The job of the run: the job with the deadline, or one upstream of it."""
+    run_id: str
+    state: str
+    reason: str = ""
+
+
 class Watch(_Value, frozen=True, kw_only=True):
     """What is remembered of a job in order to tell of trouble once, and of its end."""
 
@@ -271,3 +288,11 @@ class Watch(_Value, frozen=True, kw_only=True):
     """With `expect_within_seconds`: the last success, or since when one is expected."""
     is_late: bool = False
     """Whether `late` was told and nothing has succeeded since."""
+    trouble_due: Annotated[dict[str, _Moment], level.since(4)] = {}
+    """The newest due time that each entry of `trouble` is about."""
+    skipping: Annotated[tuple[str, ...], level.since(4)] = ()
+    """The keys of `trouble` for which repeating skips have caused their one alert."""
+    unmet: Annotated[tuple[Unmet, ...], level.since(4)] = ()
+    """Due times that wait for a success or for their deadline, oldest first."""
+    last_deadline: Annotated[_Moment | None, level.since(4)] = None
+    """The newest missed deadline. No deadline up to this one causes another alert."""

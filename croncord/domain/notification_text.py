@@ -5,10 +5,34 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from croncord.ansi import readable
+from croncord.domain.alert_rules import alerts_once
+from croncord.domain.gates import GATES, Source
 from croncord.domain.notification import Notice
 from croncord.domain.preview import iso_utc
 
 _HOW = {"failed": "failed", "timed_out": "timed out"}
+_RUN_OF = {
+    "manual": "manual run",
+    "delayed": "delayed run",
+    "webhook": "webhook run",
+    "pausable_webhook": "webhook run",
+    "dependency": "workflow step",
+    "backfill": "backfill run",
+    "backfill_step": "backfill step",
+    "rerun": "rerun",
+}
+"""By `Notice.source`; all others are scheduled runs."""
+_DROPPED_BECAUSE = {
+    "overlap": "another run of the job was still active",
+    "queue_full": "the job's queue was full",
+    "lock_held": "a lock was not free",
+    "replaced": "a newer run replaced it",
+    "paused": "the job was paused",
+    "cluster_paused": "the cluster was paused",
+    "calendar": "a calendar blocked it",
+    "outside_dates": "it was outside the job's start and end dates",
+    "expired": "it expired before it could start",
+}
 _CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 """What calls a whole channel in chats that do not ask for `<!channel>`."""
 
@@ -20,8 +44,7 @@ def headline(notice: Notice) -> str:
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_row(notice)}",
         "recovery": f"{job} recovered{_still(notice)}",
         "success": f"{job} succeeded{_still(notice)}",
-        "missed": f"{job} missed a scheduled run{_because(notice)}"
-        + (f", and {notice.more} more" if notice.more else ""),
+        "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
         "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
         "late": f"{job} is late: no successful run{_since(notice)}",
         "too_long": _deadline(job, notice)
@@ -63,6 +86,8 @@ def circumstances(notice: Notice) -> list[str]:
         lines.append(
             f"Scheduled for {_clock(notice.nominal_time)}{where}, attempt {max(1, notice.attempt)}."
         )
+    if _is_repeating_skip(notice):
+        lines.append("Further skips like this one are not reported until the job succeeds again.")
     if notice.detail and notice.kind != "unusual":
         lines.append(f"Sent by {notice.detail}." if notice.kind == "test" else notice.detail)
     return [readable(line) for line in lines]
@@ -157,7 +182,25 @@ def _because(notice: Notice) -> str:
     return f" ({notice.reason.replace('_', ' ')})" if notice.reason else ""
 
 
+def _missed(job: str, notice: Notice) -> str:
+    run = _RUN_OF.get(notice.source, "scheduled run")
+    if notice.state not in ("skipped", "killed"):
+        return f"{job} missed a {run}{_because(notice)}"
+    cause = _DROPPED_BECAUSE.get(notice.reason)
+    return f"a {run} of {job} was {notice.state}" + (
+        f" because {cause}" if cause else _because(notice)
+    )
+
+
+def _is_repeating_skip(notice: Notice) -> bool:
+    if notice.kind != "missed" or notice.state != "skipped" or not notice.source:
+        return False
+    return alerts_once(GATES[Source(notice.source)], notice.reason)
+
+
 def _still(notice: Notice) -> str:
+    if notice.leaves_alert_open:
+        return " for an earlier due time, but still has an open alert"
     if not notice.still:
         return ""
     others = "another node" if notice.still == 1 else f"{notice.still} other nodes"
@@ -172,7 +215,8 @@ def _deadline(job: str, notice: Notice) -> str:
     if notice.must_end_by is None:
         return ""
     how = "missed" if notice.at >= notice.must_end_by else "is likely to miss"
-    return f"{job} {how} its deadline of {_clock(notice.must_end_by)}"
+    more = f", and {notice.more} more before it" if notice.more else ""
+    return f"{job} {how} its deadline of {_clock(notice.must_end_by)}{more}"
 
 
 def _for(notice: Notice) -> str:

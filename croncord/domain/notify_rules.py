@@ -20,7 +20,7 @@ _DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
 """For channels that cannot be reached, and for those that answer and refuse."""
 LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
 
-_KIND_OF: dict[RunState, JobKind] = {
+KIND_OF: dict[RunState, JobKind] = {
     RunState.FAILED: "failure",
     RunState.TIMED_OUT: "failure",
     RunState.LOST: "lost",
@@ -33,6 +33,8 @@ class Judgement(msgspec.Struct, frozen=True):
 
     kinds: tuple[JobKind, ...]
     watch: Watch
+    leaves_alert_open: bool = False
+    """Whether the run succeeded for an older due time than that of an open alert."""
 
 
 def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
@@ -53,18 +55,17 @@ def _fits(job: Job, route: Route) -> bool:
 
 
 def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgement:
-    """Decide what is told of a row that became final, and what is remembered after it.
+    """Return the notifications for a finished run below feature level 4, and the new alert state.
 
-    Every failure is told; a success after trouble of a kind that is told, or if it is wished. A run that somebody
-    killed, or that a rule skipped, is neither trouble nor its end. Backfilled runs are about the
-    past: their success does not answer for the present.
+    Killed and skipped runs neither open nor end an alert. `croncord.domain.alert_rules` has the
+    current rule.
     """
     wanted = kinds_of(job, settings)
     place = overlap_scope(job.spec.target, row.target)
     trouble = dict(before.trouble)
     kinds: list[JobKind] = []
     since, is_late = before.since, before.is_late
-    if kind := _KIND_OF.get(row.state):
+    if kind := KIND_OF.get(row.state):
         trouble[place] = kind
         kinds.append(kind)
     elif row.state is RunState.SUCCEEDED:
@@ -134,6 +135,14 @@ def started_anew(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watc
         for place, kind in watch.trouble.items()
         if overlap_scope(job.spec.target, place) == place
     }
+    has_deadline = bool(job.spec.must_end_by)
+    watch = msgspec.structs.replace(
+        watch,
+        trouble_due={scope: due for scope, due in watch.trouble_due.items() if scope in trouble},
+        skipping=tuple(scope for scope in watch.skipping if scope in trouble),
+        unmet=watch.unmet if has_deadline and not job.spec.paused else (),
+        last_deadline=watch.last_deadline if has_deadline else None,
+    )
     if job.spec.expect_within_seconds is None:
         return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)
     if watch.since is None or resumed:

@@ -93,7 +93,7 @@ def _steps(told: Told, opened: dict[str, Any], closed: dict[str, Any]) -> list[d
         return []
     if notice.kind == "test":
         return [opened, closed]
-    is_over = (notice.kind in _ENDS and not notice.still) or (
+    is_over = (notice.kind in _ENDS and not (notice.still or notice.leaves_alert_open)) or (
         notice.kind == "calendar" and not notice.detail
     )
     return [closed if is_over else opened]

@@ -7,13 +7,18 @@ neither lose nor double it.
 
 from collections.abc import Iterable
 from datetime import datetime
+from itertools import chain, count
 
 import msgspec
 
+from croncord.domain.alert_rules import judge_run
+from croncord.domain.gates import gates_of, source_of
 from croncord.domain.level import reworded
+from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
 from croncord.domain.notification import Delivery, Kind, Notice, Watch
 from croncord.domain.notify_rules import channels_of, judge, kinds_of, started_anew
+from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run, run_id
 from croncord.state.notify_commands import Deadline
 from croncord.state.state import ClusterState
@@ -32,15 +37,57 @@ def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
     if job is None:
         return
     before = state.watches.get(job.id, _NOTHING)
-    judged = judge(row, before, job, state.notify_rule)
+    wanted = kinds_of(job, state.notify_rule)
+    if state.level >= 4:
+        others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
+        judged = judge_run(row, before, job, wanted=wanted, others=others, at=at)
+    else:
+        judged = judge(row, before, job, state.notify_rule)
     keep_watch(state, job.id, before, judged.watch)
     for kind in judged.kinds:
         notice = _of_row(row, job, at, kind=kind)
         if kind in ("recovery", "success") and state.level >= 2:
-            wanted = kinds_of(job, state.notify_rule)
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
-            notice = msgspec.structs.replace(notice, still=still)
-        tell(state, job, notice, at)
+            notice = msgspec.structs.replace(
+                notice, still=still, leaves_alert_open=judged.leaves_alert_open
+            )
+        if kind == "missed" and state.level >= 4:
+            notice = msgspec.structs.replace(notice, source=str(source_of(row)))
+            _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
+        else:
+            tell(state, job, notice, at)
+
+
+def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
+    """Return the active runs because of which a run may have been skipped."""
+    if row.state is not RunState.SKIPPED or gates_of(row).skip_alert != "persistent":
+        return []
+    return state.runs_of_job(job.id, overlap_scope(job.spec.target, row.target))
+
+
+def _notify_dropped(
+    state: ClusterState, job: Job, notice: Notice, at: datetime, *, may_merge: bool
+) -> None:
+    """Queue a `missed` notification, or count it in an unsent one of this minute with the same cause.
+
+    The first one after a recovery is never merged, so that it arrives after the recovery.
+    """
+    minute = at.replace(second=0, microsecond=0)
+    cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
+    for channel in channels_of(job, state.notify_rule):
+        if channel not in state.channels:
+            continue
+        last = None
+        for number in count():
+            key = run_id(job.id, minute, f"{cause}:{number}", channel)
+            if key not in state.deliveries and key not in state.delivered:
+                break
+            last = state.deliveries.get(key)
+        if may_merge and last is not None and last.tries == 0:
+            grown = msgspec.structs.replace(last.notice, more=last.notice.more + 1)
+            state.deliveries[last.id] = msgspec.structs.replace(last, notice=grown)
+        else:
+            post(state, key, channel, notice, at)
 
 
 def _of_row(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
@@ -133,7 +180,7 @@ def begin_anew(state: ClusterState, at: datetime) -> None:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     for job_id, watch in [*state.watches.items()]:
         since = at if watch.since is not None else None
-        fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={})
+        fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
         keep_watch(state, job_id, watch, fresh)
 
 
@@ -145,7 +192,7 @@ def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
 def tell(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
     """Put a notice on its way to each of the job's channels.
 
-    Ticks of one minute that were missed share a delivery as long as nobody tried to deliver it.
+    Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
     """
     for channel in channels_of(job, state.notify_rule):
         if channel not in state.channels:
