@@ -7,7 +7,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say_bytes, say_json, say_table
-from croncord.cli.parser import Nouns, add_verb, at_least_one
+from croncord.cli.parser import Nouns, SingleValue, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.cli.wire import path_of
 
@@ -33,16 +33,21 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add_since_and_until(audit, of_runs=False)
     audit.add_argument(
         "--by",
+        action=SingleValue,
         metavar="ACTOR",
         help="only changes by this user or token: user:ada, token:ci, or just the name",
     )
     audit.add_argument(
         "--subject",
+        action=SingleValue,
         metavar="SUBJECT",
         help="only changes to this object: job:backup, user:ada, or just the name",
     )
     audit.add_argument(
-        "--action", metavar="ACTION", help="only this action (job.edit) or group of actions (job)"
+        "--action",
+        action=SingleValue,
+        metavar="ACTION",
+        help="only this action (job.edit) or group of actions (job)",
     )
     audit.add_argument(
         "--limit",

@@ -44,13 +44,22 @@ def add_parser(nouns: Nouns[Any]) -> None:
     listing.add_argument(
         "q", nargs="*", metavar="WORD", help="search in name, description, owner, tags and script"
     )
-    listing.add_argument("--tag", help="only jobs with this tag")
+    listing.add_argument(
+        "--tag", action="append", help="only jobs with this tag; repeat to require several tags"
+    )
     listing.add_argument(
         "--state",
+        action="append",
         help="only jobs in this state: paused, running or waiting (which means queued or not run yet); "
-        "you can also pass a run state, such as failed, to list jobs whose last run has that state",
+        "you can also pass a run state, such as failed, to list jobs whose last run has that state; "
+        "repeat to list several states",
     )
-    listing.add_argument("--node", metavar="NAME", help="only jobs that can run on this node")
+    listing.add_argument(
+        "--node",
+        action="append",
+        metavar="NAME",
+        help="only jobs that can run on this node; repeat to require several nodes",
+    )
     listing.add_argument(
         "--sort",
         metavar="FIELD",

@@ -8,7 +8,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_json, say_table
-from croncord.cli.parser import Verbs, add_verb, at_least_one, moment
+from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
 from croncord.cli.wire import path_of
 from croncord.domain.preview import iso_utc
 from croncord.errors import FieldError, Invalid
@@ -30,10 +30,18 @@ def add_verb_backfill(verbs: Verbs[Any]) -> None:
     )
     verb.add_argument("job", metavar="NAME", help="job name")
     verb.add_argument(
-        "--since", type=moment, metavar="TIME", help="start of the time range (inclusive)"
+        "--since",
+        action=SingleValue,
+        type=moment,
+        metavar="TIME",
+        help="start of the time range (inclusive)",
     )
     verb.add_argument(
-        "--until", type=moment, metavar="TIME", help="end of the time range (exclusive)"
+        "--until",
+        action=SingleValue,
+        type=moment,
+        metavar="TIME",
+        help="end of the time range (exclusive)",
     )
     verb.add_argument(
         "--max-parallel",

@@ -9,7 +9,7 @@ from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.node_drain import add_drain, add_label_option, labels_asked_for
 from croncord.cli.output import Column, say, say_facts, say_json, say_table, state_colour
-from croncord.cli.parser import Nouns, add_noun, add_verb, duration
+from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.cli.wire import path_of
 
 _ROLES = ("leader", "follower", "observer", "worker")
@@ -34,10 +34,17 @@ def add_parser(nouns: Nouns[Any]) -> None:
     listing.add_argument(
         "q", nargs="*", default=(), metavar="WORD", help="search in name, labels and version"
     )
-    listing.add_argument("--state", choices=_STATES, help="only nodes in this state")
-    listing.add_argument("--role", choices=_ROLES, help="only nodes with this role")
     listing.add_argument(
-        "--version", metavar="VERSION", help="only nodes that run this CronCord version"
+        "--state", action="append", choices=_STATES, help="only nodes in this state (repeatable)"
+    )
+    listing.add_argument(
+        "--role", action="append", choices=_ROLES, help="only nodes with this role (repeatable)"
+    )
+    listing.add_argument(
+        "--version",
+        action=SingleValue,
+        metavar="VERSION",
+        help="only nodes that run this CronCord version",
     )
     add_label_option(listing)
     show = add_verb(

@@ -9,7 +9,7 @@ from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.notify_settings import add_settings
 from croncord.cli.output import Column, say, say_json, say_table
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one, entries
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret import read_value
 from croncord.cli.wire import path_of
 from croncord.domain.channel_kinds import KINDS
@@ -34,8 +34,15 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example="croncord notification list --job nightly-backup\n"
         "croncord notification list --state pending --json",
     )
-    listed.add_argument("--job", metavar="NAME", help="only notifications about this job")
-    listed.add_argument("--state", choices=_STATES, help="only notifications in this state")
+    listed.add_argument(
+        "--job", action=SingleValue, metavar="NAME", help="only notifications about this job"
+    )
+    listed.add_argument(
+        "--state",
+        action="append",
+        choices=_STATES,
+        help="only notifications in this state (repeatable)",
+    )
     listed.add_argument(
         "--limit",
         type=at_least_one,

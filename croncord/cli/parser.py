@@ -89,6 +89,24 @@ class Parser(argparse.ArgumentParser):
         return found
 
 
+class SingleValue(argparse.Action):
+    """Action for a filter that takes one value: a second, different value is an error."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,  # noqa: ARG002  # argparse's signature
+        namespace: argparse.Namespace,
+        values: Any,
+        option_string: str | None = None,  # noqa: ARG002
+    ) -> None:
+        """Store the value."""
+        earlier = getattr(namespace, self.dest)
+        if earlier not in (None, values):
+            message = f"accepts only one value, but got {earlier!r} and {values!r}"
+            raise argparse.ArgumentError(self, message)
+        setattr(namespace, self.dest, values)
+
+
 def did_you_mean(word: str, known: Sequence[str], renamed: Mapping[str, str] | None = None) -> str:
     """Return a question naming the nearest known word, by its new name if it is `renamed`, or nothing."""
     close = difflib.get_close_matches(word, known, n=1)

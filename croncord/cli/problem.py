@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 
 from croncord import errors
+from croncord.cli.wire import SEVERAL
 from croncord.errors import CronCordError, FieldError, Invalid
 
 _BY_STATUS: dict[int, type[CronCordError]] = {
@@ -51,6 +52,16 @@ def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
         for e in (listed if isinstance(listed, list) else [])
         if isinstance(e, dict)
     ]
+    if repeated := [it.field for it in fields if it.field.endswith(SEVERAL)]:
+        option = f"--{repeated[0].removesuffix(SEVERAL)}"
+        return Invalid(
+            [
+                FieldError(
+                    option, "is given more than once, which this node's version does not support"
+                )
+            ],
+            hint=f"Pass {option} only once, or upgrade the node.",
+        )
     return Invalid(fields or [FieldError("request", detail)], hint=hint)
 
 

@@ -8,7 +8,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import note, say_bytes
-from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
+from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.run_output import Piece, Position, read_output
 from croncord.cli.wait_for_run import wait_for_attempt_after
 from croncord.cli.wire import path_of
@@ -36,7 +36,10 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
         "--attempt", type=whole_number, metavar="N", help="attempt number; default: the latest"
     )
     log.add_argument(
-        "--stream", choices=("stdout", "stderr"), help="only this stream; default: both"
+        "--stream",
+        action=SingleValue,
+        choices=("stdout", "stderr"),
+        help="only this stream; default: both",
     )
     add_old_name(verbs, "log", of="logs")
 

@@ -7,7 +7,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import note, say, say_json
-from croncord.cli.parser import Verbs, add_verb, at_least_one
+from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.cli.wire import path_of
 
@@ -29,11 +29,14 @@ def add_verb_search(verbs: Verbs[Any]) -> None:
     )
     search.add_argument("pattern", metavar="PATTERN", help="text to search for")
     search.add_argument("--regex", action="store_true", help="PATTERN is a regular expression")
-    search.add_argument("--job", metavar="NAME", help="only runs of this job")
-    search.add_argument("--run", metavar="RUN", help="only this run")
-    search.add_argument("--node", metavar="NAME", help="only runs on this node")
+    search.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
+    search.add_argument("--run", action=SingleValue, metavar="RUN", help="only this run")
+    search.add_argument("--node", action=SingleValue, metavar="NAME", help="only runs on this node")
     search.add_argument(
-        "--stream", choices=("stdout", "stderr"), help="only this stream; default: both"
+        "--stream",
+        action=SingleValue,
+        choices=("stdout", "stderr"),
+        help="only this stream; default: both",
     )
     add_since_and_until(search)
     search.add_argument(

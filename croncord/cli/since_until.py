@@ -4,7 +4,7 @@ import argparse
 from datetime import datetime
 
 from croncord.cli.client import Client
-from croncord.cli.parser import moment
+from croncord.cli.parser import SingleValue, moment
 from croncord.cli.wire import path_of
 from croncord.domain.preview import iso_utc
 from croncord.errors import NotFound
@@ -22,10 +22,18 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
     )
     zone = f"a time without an offset uses {zone}this host's time zone"
     parser.add_argument(
-        "--since", type=moment, metavar="TIME", help=f"only {what} at or after this time; {zone}"
+        "--since",
+        action=SingleValue,
+        type=moment,
+        metavar="TIME",
+        help=f"only {what} at or after this time; {zone}",
     )
     parser.add_argument(
-        "--until", type=moment, metavar="TIME", help=f"only {what} before this time"
+        "--until",
+        action=SingleValue,
+        type=moment,
+        metavar="TIME",
+        help=f"only {what} before this time",
     )
 
 

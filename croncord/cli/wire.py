@@ -1,6 +1,6 @@
 """A call of the API and its answer, as they travel."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
@@ -13,8 +13,11 @@ from yarl import URL
 from croncord.errors import ConfigError
 from croncord.reasons import os_error_text
 
-Query = Mapping[str, str | int | None]
+Query = Mapping[str, str | int | Sequence[str] | None]
 """Query parameters; None and empty text are not sent."""
+SEVERAL = "[]"
+"""Ends the name of a parameter with several values. Nodes before 0.4 reject such a name; given a
+plain name twice, they would silently ignore a value."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -84,6 +87,10 @@ def path_of(*parts: str) -> str:
 
 def target(url: URL, path: str, query: Query | None) -> URL:
     """Return the whole address of a path on a node."""
-    wanted = {k: v for k, v in (query or {}).items() if v not in (None, "")}
+    wanted: list[tuple[str, object]] = []
+    for name, given in (query or {}).items():
+        listed = given if isinstance(given, list | tuple) else [given]
+        values = [it for it in dict.fromkeys(listed) if it not in (None, "")]
+        wanted += [(name + SEVERAL if len(values) > 1 else name, it) for it in values]
     suffix = "?" + urlencode(wanted) if wanted else ""
     return URL(f"{str(url).rstrip('/')}{path}{suffix}", encoded=True)

@@ -27,6 +27,7 @@ from croncord.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.caller import Caller
 from croncord.service.edits import version_rows
+from croncord.service.filters import Values, values_of
 from croncord.service.given_files import Files, GivenFilesService
 from croncord.service.hidden_jobs import job_in_reach, refused_in_reach, with_hidden_upstream
 from croncord.service.job_check import JobCheck, SyntaxCheck
@@ -108,9 +109,10 @@ class JobService:
         caller: Caller,
         *,
         q: str = "",
-        tag: str = "",
-        state: str = "",
-        node: str = "",
+        tag: Values = "",
+        state: Values = "",
+        node: Values = "",
+        paused: bool | None = None,
         sort: str = "name",
         limit: int = 100,
         cursor: str = "",
@@ -119,21 +121,24 @@ class JobService:
         """Return a page of jobs without their scripts: `{items, next_cursor, total, states}`.
 
         All words of `q` must occur in name, description, owner, tags, schedule, time zone or the
-        beginning of the script. `node` keeps the jobs that may run there. `sort` may begin with `-`.
+        beginning of the script. A job must have every `tag`, be allowed on every `node`, and be in
+        any `state`. `sort` may begin with `-`.
         `states` counts the jobs that all but `state` would keep, by state.
         """
         caller.require("viewer")
-        if state and state not in JOB_STATES:
-            raise _not_one_of("state", state, JOB_STATES)
+        tags, wanted_states = set(values_of(tag)), values_of(state)
+        if unknown := [it for it in wanted_states if it not in JOB_STATES]:
+            raise _not_one_of("state", unknown[0], JOB_STATES)
         key = sort.removeprefix("-")
         if key not in SORTS:
             raise _not_one_of("sort", sort, (*SORTS, *(f"-{name}" for name in SORTS)))
         agreed = await self._state_client.read(stale=stale)
-        on = agreed.nodes.get(node)
-        if node and on is None:
-            raise Invalid([FieldError("node", f"node {node[:128]!r} not found")])
+        if unknown := [it for it in values_of(node) if it not in agreed.nodes]:
+            raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
+        nodes = [agreed.nodes[name] for name in values_of(node)]
         words = q.lower().split()
-        if is_kept(agreed, key) and not (words or tag or state or node or caller.is_limited):
+        is_filtered = words or tags or wanted_states or nodes or paused is not None
+        if is_kept(agreed, key) and not (is_filtered or caller.is_limited):
             ahead = partial(follow, agreed, sort)
             shown, next_cursor = page_in_order(ahead, limit=limit, cursor=cursor)
             total, by_state = len(agreed.jobs), count_states(agreed)
@@ -142,11 +147,14 @@ class JobService:
             alike = [
                 (states.of(job), job)
                 for job in seen_jobs(agreed, caller)
-                if (not tag or tag in job.spec.tags)
-                and (on is None or matches(job.spec.target, on))
+                if (not tags or tags.issubset(job.spec.tags))
+                and (not nodes or all(matches(job.spec.target, on) for on in nodes))
+                and paused in (None, job.spec.paused)
                 and (not words or _has_words(job.spec, words))
             ]
-            found = [job for its_state, job in alike if state in {"", its_state}]
+            found = [
+                job for its_state, job in alike if not wanted_states or its_state in wanted_states
+            ]
             entries = ((sort_key(job, key, agreed, self._open_ticks), job.id, job) for job in found)
             shown, next_cursor = page(
                 entries, descending=sort.startswith("-"), limit=limit, cursor=cursor

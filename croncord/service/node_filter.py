@@ -14,8 +14,8 @@ CurrentRole = Literal["leader", "follower", "observer", "worker"]
 class NodeFilter(NamedTuple):
     """What machines must have; what is empty lets all through."""
 
-    state: str = ""
-    role: str = ""
+    state: tuple[str, ...] = ()
+    role: tuple[str, ...] = ()
     label: str = ""
     """`rack=a`, or several with commas between them; `rack=` is for those without that label."""
     version: str = ""
@@ -32,8 +32,8 @@ class NodeFilter(NamedTuple):
         return [
             node
             for node in nodes
-            if self.state in ("", node.state)
-            and self.role in ("", node.role)
+            if (not self.state or node.state in self.state)
+            and (not self.role or node.role in self.role)
             and self.version in ("", node.version)
             and all(node.labels.get(key, "") == value for key, value in labels)
             and all(word in _text(node) for word in words)

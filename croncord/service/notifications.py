@@ -33,6 +33,7 @@ from croncord.outgoing import shown_url, wrong_url
 from croncord.ports import Vault
 from croncord.schedule.zones import zone_info
 from croncord.service.caller import Caller
+from croncord.service.filters import Values, values_of
 from croncord.service.lookup import find_job, seen_jobs, sees_job_id
 from croncord.service.notify_views import (
     ChannelBody,
@@ -69,7 +70,7 @@ class NotificationService:
         caller: Caller,
         *,
         job: str = "",
-        state: State = "",
+        state: Values = "",
         limit: int = 100,
         cursor: str = "",
         stale: bool = False,
@@ -78,12 +79,13 @@ class NotificationService:
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
         job_id = find_job(agreed, caller, job).id if job else ""
+        states = values_of(state)
         found = [
             delivery
             for table in (agreed.deliveries, agreed.delivered)
             for delivery in table.values()
             if (not job_id or delivery.notice.job_id == job_id)
-            and (not state or delivery.state == state)
+            and (not states or delivery.state in states)
             and sees_job_id(agreed, caller, delivery.notice.job_id)
         ]
         shown, next_cursor = page(

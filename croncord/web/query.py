@@ -7,10 +7,14 @@ of a page is its state: filters are query parameters, so links and bookmarks wor
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
+
+from croncord.errors import FieldError, Invalid
+
+Pairs = Iterable[tuple[str, str]]
 
 _WORD = re.compile(r'(?:([A-Za-z]+):)?(?:"([^"]*)"?|(\S+))')
 _NAMES = {
@@ -23,57 +27,96 @@ _NAMES = {
 
 
 _TAKEN = frozenset({"new", "preview", "check", "bulk", "import"})
+_ANSWERS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
+JOB_FILTERS = ("tag", "state", "node", "paused")
+RUN_FILTERS = ("state", "reason", "node", "trigger")
+NODE_FILTERS = ("state", "role")
+"""The query parameters that may be repeated in the URLs of these three lists."""
 
 
 class JobSearch(NamedTuple):
-    """Filters of the job list, as the service takes them."""
+    """Words to find in the job list, and filters as pairs of name and value."""
 
     q: str = ""
-    tag: str = ""
-    state: str = ""
-    node: str = ""
+    filters: tuple[tuple[str, str], ...] = ()
+
+    def values(self, name: str) -> list[str]:
+        """Return the values of one filter."""
+        return [value for its_name, value in self.filters if its_name == name]
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the search as arguments of `JobService.list`. Raises Invalid."""
+        answers = {_ANSWERS.get(value.lower()) for value in self.values("paused")}
+        if None in answers or len(answers) > 1:
+            raise Invalid([FieldError("paused", "must be either yes or no")])
+        lists = {name: self.values(name) for name in ("tag", "state", "node")}
+        return {"q": self.q, "paused": next(iter(answers), None), **lists}
 
     def text(self) -> str:
         """Write it back into the search box."""
-        words = [self.q] if self.q else []
-        for name in ("tag", "state", "node"):
-            value = getattr(self, name)
-            if value:
-                words.append(f'{name}:"{value}"' if " " in value else f"{name}:{value}")
-        return " ".join(words)
+        terms = (f'{name}:"{it}"' if " " in it else f"{name}:{it}" for name, it in self.filters)
+        return " ".join(filter(None, (self.q, *terms)))
 
     def terms(self) -> list[tuple[str, str]]:
         """Return each term as written, and the search without it."""
-        found = [(name, value) for name, value in self._asdict().items() if value]
-        return [
-            (JobSearch(**{name: value}).text(), self._replace(**{name: ""}).text())
-            for name, value in found
-        ]
+        found = [(self.q, self._replace(q="").text())] if self.q else []
+        for term in self.filters:
+            rest = self._replace(filters=tuple(it for it in self.filters if it != term))
+            found.append((JobSearch(filters=(term,)).text(), rest.text()))
+        return found
 
 
 def parse_search(text: str) -> JobSearch:
     """Read the search box. Nothing is an error: an unknown name is plain text."""
     words: list[str] = []
-    found: dict[str, str] = {}
+    filters: list[tuple[str, str]] = []
     for match in _WORD.finditer(text):
-        name = _NAMES.get((match[1] or "").lower(), "")
         value = match[2] if match[2] is not None else match[3]
-        if name == "paused":
-            if value.lower() in {"yes", "true", "1"}:
-                found["state"] = "paused"
-        elif name:
-            found[name] = value
+        if name := _filter_name(match):
+            filters.append((name, value))
         else:
             words.append(f"{match[1]}:{value}" if match[1] else value)
-    return JobSearch(q=" ".join(words), **found)
+    return JobSearch(" ".join(words), _distinct(filters))
 
 
-def job_search(query: Mapping[str, str]) -> JobSearch:
-    """Read the job list's address: the box `q`, overridden by the parameters of the chips."""
-    typed = parse_search(query.get("q", ""))
-    return typed._replace(
-        **{name: query[name] for name in ("tag", "state", "node") if query.get(name)}
-    )
+def job_search(query: Pairs) -> JobSearch:
+    """Read the parameters of the job list's URL: the search box `q`, combined with the filters."""
+    pairs = list(query)
+    typed = parse_search(dict(pairs).get("q", ""))
+    named = [(name, value) for name, value in pairs if name in JOB_FILTERS]
+    return typed._replace(filters=_distinct([*typed.filters, *named]))
+
+
+def search_box(query: Mapping[str, str]) -> str:
+    """Return the text of the search box: what was typed, and the URL's filters that have no chip."""
+    typed = query.get("q", "")
+    shown = parse_search(typed).filters
+    named = (it for it in query.items() if it[0] in JOB_FILTERS and it not in shown)
+    added = JobSearch(filters=_distinct(it for it in named if it[0] != "state")).text()
+    return " ".join(filter(None, (added, typed)))
+
+
+def without_states(text: str) -> str:
+    """Return the text of the search box without its `state:` terms."""
+    return " ".join(it[0] for it in _WORD.finditer(text) if _filter_name(it) != "state")
+
+
+def _filter_name(term: re.Match[str]) -> str:
+    return _NAMES.get((term[1] or "").lower(), "")
+
+
+def _distinct(filters: Pairs) -> tuple[tuple[str, str], ...]:
+    return tuple(dict.fromkeys((name, value) for name, value in filters if value))
+
+
+def single_valued(query: Pairs) -> dict[str, str]:
+    """Return the non-empty parameters. Raises Invalid for one that has two different values."""
+    found: dict[str, str] = {}
+    for name, value in query:
+        if value and found.setdefault(name, value) != value:
+            message = "is given more than once with different values; it accepts only one value"
+            raise Invalid([FieldError(name[:64], message)])
+    return found
 
 
 def spread(expression: str) -> str:
@@ -82,10 +125,18 @@ def spread(expression: str) -> str:
     return f"H {rest}" if minute.isdecimal() and len(rest.split()) == 4 else expression
 
 
-def address(path: str, parameters: Mapping[str, str], /, **changes: str | int | None) -> str:
-    """Return the path with those parameters after the changes; empty values are left out."""
-    merged: dict[str, str | int | None] = {**parameters, **changes}
-    kept = tuple((k, v) for k, v in merged.items() if v not in ("", None))
+def address(
+    path: str, parameters: Mapping[str, str | Sequence[str]], /, **changes: str | int | None
+) -> str:
+    """Return the path with those parameters after the changes; empty values are left out.
+
+    A parameter that is repeated, or has a list of values, keeps all of them.
+    """
+    merged: dict[str, list[str | int | None]] = {}
+    for name, value in parameters.items():
+        merged.setdefault(name, []).extend(value if isinstance(value, list | tuple) else [value])
+    merged |= {name: [value] for name, value in changes.items()}
+    kept = tuple((k, v) for k, values in merged.items() for v in values if v not in ("", None))
     return f"{path}?{_encoded(kept)}" if kept else path
 
 

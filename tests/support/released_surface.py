@@ -89,7 +89,10 @@ def _calls(then: Json, now: Json, asked: "_Schemas", told: "_Schemas") -> Iterat
                     continue
                 if found["required"] and not each["required"]:
                     yield f"{name} must be given now"
-                yield from asked.losses(each["schema"], found["schema"], name)
+                was, now_is = each["schema"], found["schema"]
+                if "items" in now_is and "items" not in was:  # it became repeatable
+                    now_is = now_is["items"]
+                yield from asked.losses(was, now_is, name)
             wanted = [name for name, each in given.items() if each["required"]]
             yield from (f"{call} must have the parameter {name} now" for name in wanted)
             bodies = old.get("requestBody", {}), new.get("requestBody", {})

@@ -6,13 +6,13 @@ The table of endpoints makes both the routes and the published interface, so the
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar, get_origin
 
 import msgspec
 from aiohttp import web
 
 from croncord.domain.credentials import Role
-from croncord.domain.fields import read_fields
+from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
 from croncord.service import Caller, Services
@@ -20,6 +20,7 @@ from croncord.service.idempotency import RepeatableRequest, note_content, repeat
 from croncord.web import auth
 from croncord.web.api.body import JSON_BYTES_MAX, read_object
 from croncord.web.parts import SERVICES
+from croncord.web.query import Pairs, single_valued
 
 Q = TypeVar("Q", bound=Value)
 S = TypeVar("S", bound=msgspec.Struct)
@@ -107,10 +108,10 @@ class Endpoint:
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         if self.role is not None:
             auth.caller(request).require_some(self.role)
-        given = _parameters(request.query)
+        given: Pairs = request.query.items()
         if self.is_lenient:
-            given = {name: given[name] for name in self.query.__struct_fields__ if name in given}
-        query = read_fields(self.query, given, from_text=True)
+            given = [pair for pair in given if pair[0] in self.query.__struct_fields__]
+        query = read_fields(self.query, _parameters(given, self.query), from_text=True)
         call = Call(request, request.app[SERVICES], query)
         token = repeatable.set(_repeatable(request))
         try:
@@ -133,13 +134,24 @@ def _repeatable(request: web.Request) -> RepeatableRequest | None:
     return RepeatableRequest("\x00".join(parts))
 
 
-def _parameters(query: Mapping[str, str]) -> dict[str, str]:
-    """Return the parameters; a `+` in a time that was not escaped is put back."""
-    return {
-        name: value.replace(" ", "+") if _PLUS_LOST.search(value) else value
-        for name, value in query.items()
-        if value != ""
-    }
+def _parameters(query: Pairs, kind: type[Value]) -> dict[str, str | list[str]]:
+    """Return the parameters; a `+` in a time that was not escaped is put back. Raises Invalid.
+
+    A repeatable parameter may also be named `tag[]`. Nodes before 0.4 reject that name, whereas they
+    would silently use only the last `tag`.
+    """
+    lists: dict[str, list[str]] = {name: [] for name in _repeatable_names(kind)}
+    others = []
+    for name, value in query:
+        if name.removesuffix("[]") not in lists:
+            others.append((name, value.replace(" ", "+") if _PLUS_LOST.search(value) else value))
+        elif value:
+            lists[name.removesuffix("[]")].append(value)
+    return {**single_valued(others), **lists}
+
+
+def _repeatable_names(kind: type[Value]) -> list[str]:
+    return [name for name, it in field_types(kind).items() if get_origin(it) is tuple]
 
 
 def json_answer(

@@ -27,10 +27,13 @@ class JobsQuery(ReadQuery, frozen=True, kw_only=True):
 
     q: str = ""
     """Words that must all occur in name, description, owner, tags, schedule, time zone or script."""
-    tag: str = ""
-    state: str = ""
-    node: str = ""
-    """Jobs that may run there."""
+    tag: tuple[str, ...] = ()
+    """Jobs that have all of these tags."""
+    state: tuple[str, ...] = ()
+    """Jobs in any of these states."""
+    node: tuple[str, ...] = ()
+    """Jobs that may run on each of these nodes."""
+    paused: bool | None = None
     sort: str = "name"
     """`name`, `next_run`, `last_run` or `updated_at`; with `-` in front the other way round."""
     limit: int = 100
@@ -72,6 +75,7 @@ async def list_jobs(call: Call[JobsQuery]) -> web.Response:
         tag=query.tag,
         state=query.state,
         node=query.node,
+        paused=query.paused,
         sort=query.sort,
         limit=query.limit,
         cursor=query.cursor,

@@ -26,8 +26,8 @@ NODE = NODES + "/{name}"
 class NodesQuery(ReadQuery, frozen=True, kw_only=True):
     """Which machines; without any of these, all."""
 
-    state: Literal["", NodeState] = ""
-    role: Literal["", CurrentRole] = ""
+    state: tuple[Literal["", NodeState], ...] = ()
+    role: tuple[Literal["", CurrentRole], ...] = ()
     label: str = ""
     """`rack=a`, or several with commas between them; `rack=` finds those without that label."""
     version: str = ""

@@ -31,7 +31,7 @@ class NotificationQuery(ReadQuery, frozen=True, kw_only=True):
 
     job: str = ""
     """Name or id."""
-    state: State = ""
+    state: tuple[State, ...] = ()
     limit: int = 100
     cursor: str = ""
 

@@ -27,6 +27,7 @@ from croncord.web.pages.overview import Overview
 from croncord.web.pages.preferences import Chrome
 from croncord.web.pages.problem import render_error
 from croncord.web.pages.provider import ProviderDoor
+from croncord.web.pages.repeated_parameters import check_repeated_parameters
 from croncord.web.pages.run import RunPage
 from croncord.web.pages.run_with import RunWithPage
 from croncord.web.pages.runs import RunList
@@ -79,4 +80,5 @@ def setup_pages(app: web.Application, services: Services, logs: RunLogs) -> None
     frame = Frame(services, logs)
     app[FRAME] = frame
     setup_templates(app)
+    app.middlewares.append(check_repeated_parameters)
     app.add_routes(with_any_names(page_routes(frame)))

@@ -108,7 +108,8 @@ class BulkPages:
         post = await form_of(request)
         name = request.match_info["action"]
         action = ACTIONS[name]
-        search = job_search(_search_fields(post)) if post.get("all") else None
+        search_fields = _search_fields(post)
+        search = job_search(search_fields) if post.get("all") else None
         ids = [str(value) for value in post.getall("job", [])][:JOBS_MAX]
         jobs, total = await self._chosen(caller, search, ids)
         confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
@@ -121,7 +122,7 @@ class BulkPages:
             "named": jobs[:_NAMED],
             "total": total,
             "search": search,
-            "search_fields": search._asdict() if search else {},
+            "search_fields": search_fields,
             "ids": ids,
             "back": back,
             "limit": JOBS_MAX,
@@ -144,7 +145,7 @@ class BulkPages:
         wanted = dict.fromkeys(ids)
         found: list[Json] = []
         cursor, total = "", 0
-        filters = search._asdict() if search is not None else {}
+        filters = search.arguments() if search is not None else {}
         if search is None and not wanted:
             return [], 0
         while len(found) < JOBS_MAX:
@@ -172,8 +173,12 @@ class BulkPages:
         return list(await asyncio.gather(*(one(job) for job in jobs)))
 
 
-def _search_fields(post: Mapping[str, Any]) -> dict[str, str]:
-    return {name: str(post.get(f"filter.{name}", "")) for name in ("q", "tag", "state", "node")}
+def _search_fields(post: Mapping[str, Any]) -> list[tuple[str, str]]:
+    return [
+        (name.removeprefix("filter."), str(value))
+        for name, value in post.items()
+        if name.startswith("filter.")
+    ]
 
 
 def _after(action: str, job: Json) -> str:

@@ -158,7 +158,7 @@ class Frame:
             "job_path": job_path,
             "here": request.path_qs,
             "path": request.path,
-            "query": dict(request.query),
+            "query": request.query,
             "note": unquote(request.cookies.get(NOTE, ""))[:400],
             "croncord_version": croncord.__version__,
             "fmt": format,

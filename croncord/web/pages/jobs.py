@@ -15,10 +15,20 @@ from croncord.web.durations import usual
 from croncord.web.pages.frame import Choices, Frame
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.saved_views import views_of
-from croncord.web.query import JobSearch, job_path, job_search, parse_search
+from croncord.web.query import (
+    JOB_FILTERS,
+    JobSearch,
+    job_path,
+    job_search,
+    parse_search,
+    search_box,
+    without_states,
+)
 
 _SORTS = ("name", "next_run", "last_run")
 _STRIP = 30
+_TERMS_MAX = 8
+"""Each suggestion for a search without results costs a pass over all jobs."""
 
 
 class JobList:
@@ -34,14 +44,14 @@ class JobList:
     async def show(self, request: web.Request) -> web.Response:
         """Show a hundred jobs; the live filter asks for the same page and takes the list out."""
         caller = auth.caller(request)
-        search = job_search(request.query)
+        search, typed = job_search(request.query.items()), search_box(request.query)
         sort = request.query.get("sort", "name")
         problem = ""
         answer: dict[str, Any] = {"items": [], "next_cursor": None, "total": 0, "states": {}}
         try:
             answer = await self._frame.services.jobs.list(
                 caller,
-                **search._asdict(),
+                **search.arguments(),
                 sort=sort if sort in _SORTS else "name",
                 limit=SIZE,
                 cursor=request.query.get("cursor", ""),
@@ -57,11 +67,14 @@ class JobList:
             ],
             "total": answer["total"],
             "search": search,
-            "typed": request.query.get("q", ""),
+            "typed": typed,
+            "stateless": without_states(typed),
+            "chosen_states": search.values("state"),
+            "search_fields": [it for it in request.query.items() if it[0] in ("q", *JOB_FILTERS)],
             "states": [
                 (state, answer["states"].get(state, 0))
                 for state in JOB_STATES
-                if state in answer["states"] or state == search.state
+                if state in answer["states"] or state in search.values("state")
             ],
             "without": [] if answer["total"] or problem else await self._without(caller, search),
             "sort": sort,
@@ -75,8 +88,8 @@ class JobList:
     async def _without(self, caller: Caller, search: JobSearch) -> list[tuple[str, str, int]]:
         """Return each term of a search that found nothing, the rest, and how many jobs that finds."""
         found = []
-        for term, rest in search.terms():
-            fields = parse_search(rest)._asdict()
+        for term, rest in search.terms()[:_TERMS_MAX]:
+            fields = parse_search(rest).arguments()
             page = await self._frame.services.jobs.list(caller, **fields, limit=1, stale=True)
             found.append((term, rest, page["total"]))
         return found

@@ -5,8 +5,10 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
+from multidict import MultiDict
 
 from croncord.errors import Invalid
+from croncord.service.filters import values_of
 from croncord.service.node_filter import NodeFilter
 from croncord.typed_text import pairs_in, pairs_text
 from croncord.web import auth
@@ -15,7 +17,7 @@ from croncord.web.forms import form_of
 from croncord.web.pages.cluster import cluster_context
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.paging import NODES_SIZE, shown, sliced
-from croncord.web.query import address, local_path
+from croncord.web.query import Pairs, address, local_path
 
 _RUNNING_SHOWN = 30
 _FILTER_FROM: Final = 12
@@ -59,17 +61,17 @@ class NodePages:
         caller, query = auth.caller(request), request.query
         context = await cluster_context(self._frame, caller)
         everything: list[Json] = context["nodes"]
-        wanted, problem = _filter(query), ""
+        wanted, problem = _filter(query.items()), ""
         found = everything
         if any(wanted):
             try:
                 found = await self._frame.services.cluster.nodes(
-                    wanted._replace(state=""), stale=True
+                    wanted._replace(state=()), stale=True
                 )
             except Invalid as error:
                 problem, found = "; ".join(each.message for each in error.errors), []
         states = Counter(str(node["state"]) for node in found)
-        found = [node for node in found if wanted.state in ("", node["state"])]
+        found = [node for node in found if not wanted.state or node["state"] in wanted.state]
         groupings = _groupings(everything)
         by = query.get("group", "") if query.get("group") in dict(groupings) else ""
         groups = _groups(found, by, query) if by else []
@@ -89,7 +91,7 @@ class NodePages:
             "filtered": any(wanted),
             "has_form": len(everything) > _FILTER_FROM or any(wanted) or bool(by),
             "problem": problem,
-            "states": [(s, states[s]) for s in _STATES if states[s] or s == wanted.state],
+            "states": [(s, states[s]) for s in _STATES if states[s] or s in wanted.state],
             "roles": _ROLES,
             "pages": shown("/nodes", query, page, NODES_SIZE),
         }
@@ -104,7 +106,7 @@ class NodePages:
         return await self._set_draining(request, draining=False)
 
     async def _set_draining(self, request: web.Request, *, draining: bool) -> web.Response:
-        wanted = _filter({k: str(v) for k, v in (await form_of(request)).items()})
+        wanted = _filter((k, str(v)) for k, v in (await form_of(request)).items())
         changed = await self._frame.services.cluster.set_draining(
             auth.caller(request), wanted, draining=draining
         )
@@ -143,8 +145,10 @@ async def _list_before(request: web.Request) -> str:
     return local_path(str((await form_of(request)).get("next", "")), "/nodes")
 
 
-def _filter(fields: Mapping[str, str]) -> NodeFilter:
-    return NodeFilter(**{name: fields.get(name, "").strip() for name in NodeFilter._fields})
+def _filter(pairs: Pairs) -> NodeFilter:
+    fields = MultiDict((name, value.strip()) for name, value in pairs)
+    state, role = (values_of(fields.getall(name, ())) for name in ("state", "role"))
+    return NodeFilter(state, role, *(fields.get(name, "") for name in ("label", "version", "q")))
 
 
 def _groupings(nodes: list[Json]) -> list[tuple[str, str]]:
@@ -165,7 +169,7 @@ def _groups(nodes: list[Json], by: str, query: Mapping[str, str]) -> list[Group]
     for value in sorted(members, key=lambda value: (not value, value)):
         labels = pairs_text({**pairs_in(query.get("label", "")), key: value})
         wanted = {"label": labels} if key else {by: value}
-        href = address("/nodes", {**query, **wanted}, group=None, cursor=None, at=None, trail=None)
+        href = address("/nodes", query, **wanted, group=None, cursor=None, at=None, trail=None)
         found.append(
             Group(
                 name=value,

@@ -7,6 +7,8 @@ led here, so that "Previous" works without scripts and from a bookmark.
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from multidict import MultiDict
+
 from croncord.web.query import address
 
 SIZE = 60
@@ -44,7 +46,7 @@ def shown(
     start, count, total = start_of(query), len(answer["items"]), answer.get("total")
     cursor, following = query.get("cursor", ""), answer["next_cursor"]
     trail = [step for step in query.get("trail", "").split(".") if step]
-    kept = {k: v for k, v in query.items() if k not in {"cursor", "at", "trail"}}
+    kept = MultiDict((k, v) for k, v in query.items() if k not in {"cursor", "at", "trail"})
     previous = ""
     if cursor:
         before = trail[-1] if trail else ""

@@ -12,11 +12,11 @@ from croncord.service.caller import Caller
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.query import address
+from croncord.web.query import Pairs, address
 
 _PARAMETERS: Mapping[str, tuple[str, ...]] = MappingProxyType(
     {
-        "jobs": ("q", "tag", "state", "node", "sort"),
+        "jobs": ("q", "tag", "state", "node", "paused", "sort"),
         "runs": ("job", "state", "reason", "node", "trigger", "since", "until", "skipped"),
     }
 )
@@ -34,7 +34,7 @@ class Views(NamedTuple):
 
 async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[str, str]) -> Views:
     """Return the caller's views of a list that shows what this query asks for."""
-    now = kept_query(listing, query)
+    now = kept_query(listing, query.items())
     found = await frame.services.views.list(caller, listing=listing, stale=True)
     items = [(v["name"], view_path(listing, v["query"]), v["query"] == now) for v in found]
     is_new = bool(now) and not any(is_it for _, _, is_it in items)
@@ -42,9 +42,11 @@ async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[st
     return Views(items, address("/views", {}, listing=listing, query=now) if is_new else "", manage)
 
 
-def kept_query(listing: str, query: Mapping[str, str]) -> str:
+def kept_query(listing: str, query: Pairs) -> str:
     """Return what of a query is the view: filters and order, not the page of the list."""
-    return urlencode([(name, query[name]) for name in _PARAMETERS[listing] if query.get(name)])
+    names = _PARAMETERS[listing]
+    kept = [(name, value) for name, value in query if name in names and value]
+    return urlencode(sorted(kept, key=lambda pair: names.index(pair[0])))
 
 
 def view_path(listing: str, query: str) -> str:
@@ -75,7 +77,7 @@ class SavedViewPages:
         """Save it and go to the list."""
         fields = await _texts(request)
         listing = _listing(fields)
-        query = kept_query(listing, dict(parse_qsl(fields.get("query", ""))))
+        query = kept_query(listing, parse_qsl(fields.get("query", "")))
         name = fields.get("name", "").strip()
         try:
             await self._frame.services.views.put(auth.caller(request), listing, name, query)
@@ -94,7 +96,7 @@ class SavedViewPages:
         self, request: web.Request, fields: Mapping[str, str], error: CronCordError | None = None
     ) -> web.Response:
         listing = _listing(fields)
-        query = kept_query(listing, dict(parse_qsl(fields.get("query", ""))))
+        query = kept_query(listing, parse_qsl(fields.get("query", "")))
         found = await self._frame.services.views.list(
             auth.caller(request), listing=listing, stale=True
         )

@@ -2,23 +2,31 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.web.query import JobSearch, address, job_path, job_search, local_path, parse_search
+from croncord.web.query import (
+    JOB_FILTERS,
+    JobSearch,
+    address,
+    job_path,
+    job_search,
+    local_path,
+    parse_search,
+)
 
 SEARCHES = [
     ("", JobSearch()),
-    ("backup", JobSearch(q="backup")),
-    ("backup nightly", JobSearch(q="backup nightly")),
-    ("tag:prod", JobSearch(tag="prod")),
-    ("Tag:prod backup state:failed", JobSearch(q="backup", tag="prod", state="failed")),
-    ("status:failed node:web-1", JobSearch(state="failed", node="web-1")),
-    ('tag:"two words" x', JobSearch(q="x", tag="two words")),
-    ('"two words"', JobSearch(q="two words")),
-    ("paused:yes", JobSearch(state="paused")),
-    ("paused:no", JobSearch()),
-    ("tz:UTC", JobSearch(q="tz:UTC")),
-    ("http://host:80", JobSearch(q="http://host:80")),
-    ('tag:"never closed', JobSearch(tag="never closed")),
-    ("tag:", JobSearch(q="tag:")),
+    ("backup", JobSearch("backup")),
+    ("backup nightly", JobSearch("backup nightly")),
+    ("tag:prod", JobSearch("", (("tag", "prod"),))),
+    ("tag:a tag:b tag:a", JobSearch("", (("tag", "a"), ("tag", "b")))),
+    ("Tag:prod backup state:failed", JobSearch("backup", (("tag", "prod"), ("state", "failed")))),
+    ("status:failed node:web-1", JobSearch("", (("state", "failed"), ("node", "web-1")))),
+    ('tag:"two words" x', JobSearch("x", (("tag", "two words"),))),
+    ('"two words"', JobSearch("two words")),
+    ("paused:no", JobSearch("", (("paused", "no"),))),
+    ("tz:UTC", JobSearch("tz:UTC")),
+    ("http://host:80", JobSearch("http://host:80")),
+    ('tag:"never closed', JobSearch("", (("tag", "never closed"),))),
+    ("tag:", JobSearch("tag:")),
 ]
 
 
@@ -35,17 +43,18 @@ def test_no_search_is_an_error(text):
 words = st.text("abc-1", min_size=1, max_size=8)
 
 
-@given(q=words | st.just(""), tag=words | st.just(""), state=words | st.just(""))
-def test_what_was_searched_can_be_written_back_into_the_box(q, tag, state):
-    search = JobSearch(q=q, tag=tag, state=state)
+@given(
+    q=words | st.just(""),
+    filters=st.lists(st.tuples(st.sampled_from(JOB_FILTERS), words), unique=True),
+)
+def test_what_was_searched_can_be_written_back_into_the_box(q, filters):
+    search = JobSearch(q, tuple(filters))
     assert parse_search(search.text()) == search
 
 
-def test_chips_override_the_box():
-    assert job_search({"q": "x state:failed", "state": "paused"}) == JobSearch(
-        q="x", state="paused"
-    )
-    assert job_search({"q": "x state:failed", "state": ""}) == JobSearch(q="x", state="failed")
+def test_url_filters_combine_with_the_search_box():
+    search = job_search([("q", "x state:failed"), ("state", "paused"), ("tag", "")])
+    assert search == JobSearch("x", (("state", "failed"), ("state", "paused")))
 
 
 def test_an_address_keeps_what_is_set_and_drops_what_is_empty():
