@@ -71,6 +71,13 @@ class Faults:
             node.kill()
             self._world.later(self._outage_seconds(), self._boot, node)
 
+    async def _leader(self) -> None:
+        """Kill the leader."""
+        if (node := self._world.leader()) is not None:
+            self._say(f"kill -9 {node.name}")
+            node.kill()
+            self._world.later(self._outage_seconds(), self._boot, node)
+
     def _boot(self, node: SimulatedNode) -> None:
         if node.life is None and node.name in self._world.nodes:
             self._say(f"boot {node.name}")

@@ -1,7 +1,7 @@
 """The ledger of a simulated node: rows on a disk that loses what was not committed.
 
-It has the calls of `croncord.logs.ledger.RunLedger` that the real `LedgerFiller` needs, so filling a
-ledger from other nodes is the product's own code.
+It has the calls of `croncord.logs.ledger.RunLedger` that the real `LedgerFiller` and the services
+need, so filling a ledger from other nodes is the product's own code.
 """
 
 import asyncio
@@ -10,7 +10,9 @@ import zlib
 import msgspec
 
 from croncord.domain.run import Run
-from croncord.logs.ledger_rows import day_of_id
+from croncord.domain.run_summary import RunSummary, summary_of
+from croncord.logs.ledger_rows import day_of_id, matches
+from croncord.ports import RunFilter
 
 COMMIT_SECONDS = (0.0, 0.1)
 PAGE_ROWS = 300
@@ -55,6 +57,16 @@ class SimulatedLedger:
     def get(self, run_id: str) -> Run | None:
         """Return a row."""
         return self._waiting.get(run_id) or self._disk.get(run_id)
+
+    def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return at most `limit` matching rows with IDs below `before`, highest ID first."""
+        rows = self._disk | self._waiting
+        ids = sorted((run_id for run_id in rows if not before or run_id < before), reverse=True)
+        return [rows[run_id] for run_id in ids if matches(rows[run_id], where)][:limit]
+
+    def newest(self, job_id: str, limit: int) -> list[RunSummary]:
+        """Return summaries of a job's newest rows."""
+        return [summary_of(run) for run in self.page(RunFilter(job_id=job_id), limit=limit)]
 
     async def days(self) -> dict[str, tuple[int, int]]:
         """Return the same as `day_counts`."""

@@ -6,11 +6,11 @@ began, where and when, and how it ended.
 
 import asyncio
 import hashlib
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from croncord.domain.run import LogInfo
+from croncord.domain.run import LogInfo, Messages
 from croncord.errors import Conflict, NotFound, StoreError
 from croncord.node.agent_journal import Note
 from croncord.ports import LaunchRequest, LogKey, ProcessEnd
@@ -33,6 +33,9 @@ class Witness:
     began: float
     clock: datetime
     """What its machine's clock said then."""
+    environment: Mapping[str, str]
+    outputs: dict[str, str] = field(default_factory=dict)
+    """The outputs that the script printed just before it exited."""
     ended: float | None = None
     how: str = ""
     """`exited 0`, `killed`, `timed_out`, `power`; empty while it runs."""
@@ -55,7 +58,11 @@ class Part:
 
 
 class Script:
-    """What a script says it does: `play SECONDS FAIL_PERCENT TERM_SECONDS`, chance by its run."""
+    """A simulated script: `play SECONDS FAIL_PERCENT TERM_SECONDS [OUTPUT...]`.
+
+    The run ID and attempt decide whether it fails. Each OUTPUT is the name of an output, in which
+    `{node}` stands for the node. Its value identifies the attempt.
+    """
 
     def __init__(self, request: LaunchRequest) -> None:
         words = request.script.decode().split()
@@ -63,6 +70,8 @@ class Script:
         chance = hashlib.blake2b(f"{request.key}".encode(), digest_size=2).digest()
         self.exit_code = 3 if int.from_bytes(chance) % 100 < int(words[2]) else 0
         self.term_seconds = float(words[3])
+        node, key = request.environment["CRONCORD_NODE"], request.key
+        self.outputs = {name.format(node=node): f"{key.run_id}/{key.attempt}" for name in words[4:]}
 
 
 class Machine:
@@ -119,18 +128,19 @@ class Machine:
             shard=(int(said["CRONCORD_SHARD_INDEX"]), int(said["CRONCORD_SHARD_COUNT"])),
             began=self._world.time,
             clock=self.now(),
+            environment=said,
         )
         part.started_at = self.now()
         self._world.began(part.witness)
         script = Script(request)
-        self._world.later(script.seconds, self._exit, part, script.exit_code)
+        self._world.later(script.seconds, self._exit, part, script)
         if request.timeout_seconds is not None:
             self._world.later(request.timeout_seconds, self._time_out, part)
 
-    def _exit(self, part: Part, exit_code: int) -> None:
+    def _exit(self, part: Part, script: Script) -> None:
         if not part.over.is_set() and not part.outcome:
-            part.exit_code = exit_code
-            self._finish(part, "exited", f"exited {exit_code}")
+            part.exit_code, part.witness.outputs = script.exit_code, script.outputs
+            self._finish(part, "exited", f"exited {script.exit_code}")
 
     def _time_out(self, part: Part) -> None:
         self.end(part, part.request.kill_grace_seconds, "timed_out")
@@ -215,7 +225,8 @@ class SimulatedRunner:
             exit_code=part.exit_code,
             signal=15 if part.outcome in ("killed", "timed_out") else None,
             signalled_at=part.signalled_at,
-            log=LogInfo(complete=True),  # scripts of the simulation print nothing
+            messages=Messages(outputs=part.witness.outputs if part.witness else {}),
+            log=LogInfo(complete=True),  # simulated scripts have no logs
         )
 
     def is_alive(self, key: LogKey) -> bool:
