@@ -20,6 +20,7 @@ from croncord.cli.crontab_files import (
 )
 from croncord.cli.imports import Step, save_each
 from croncord.cli.job_apply import say_change
+from croncord.cli.job_checks import note_refusals
 from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.cli.wire import path_of
@@ -137,6 +138,10 @@ async def _follow(client: Client, found: Found, zone: str, args: argparse.Namesp
         )
         items = _read(found, zone, args, here)
         stale = await _compare(client, found, items, _home(args, here))
+        if args.dry_run:
+            await note_refusals(
+                client, [it for it in items if it.change and it.change.kind != "unchanged"]
+            )
     except CronCordError as error:
         if not args.dry_run:
             raise

@@ -2,7 +2,8 @@
 
 import argparse
 import difflib
-from collections.abc import Callable, Iterator, Sequence
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,8 @@ import msgspec
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
-from croncord.cli.imports import save_each
+from croncord.cli.imports import Saving
+from croncord.cli.job_checks import Verdict, check_changes, note_warnings
 from croncord.cli.jobfile import names_left_out, read_jobs, write_jobs
 from croncord.cli.output import ask, can_ask, note, paint, say, say_bytes, say_json
 from croncord.cli.parser import Verbs, add_verb, existing_path
@@ -19,7 +21,8 @@ from croncord.cli.reach import may_edit
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.job_schema import file_schema, job_schema
-from croncord.importing.plan import JobChange, plan
+from croncord.errors import Forbidden
+from croncord.importing.plan import JobChange, in_saving_order, likely_renames, plan
 
 _MARKS = {
     "create": ("+", "green"),
@@ -57,7 +60,9 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         help="a job file, or a directory of .toml, .json and .yaml files",
     )
     apply.add_argument(
-        "--dry-run", action="store_true", help="print the diff without changing anything"
+        "--dry-run",
+        action="store_true",
+        help="print the diff, errors and warnings without changing anything",
     )
     apply.add_argument(
         "--prune", action="store_true", help="delete jobs that are not defined in the files"
@@ -106,20 +111,85 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
         for change in changes:
             await say_change(client, change)
         say(_count(changes))
-    steps = [(c.name, _step(client, c)) for c in changes if c.kind != "unchanged"]
-    if args.dry_run:
-        steps = []
-    elif not (args.yes or _may_delete(sum(c.kind == "delete" for c in changes))):
+    ordered = in_saving_order(changes, current)
+    verdicts = await _verdicts(client, changes, ordered, current)
+    for change in changes:
+        note_warnings(verdicts[change.name].warnings, change.name)
+    refused = {name: verdict.error for name, verdict in verdicts.items() if verdict.error}
+    if refused or args.dry_run:
+        _note_rejected(refused)
+        if refused:
+            outcome = "would be" if args.dry_run else "was"
+            count = words.plural(len(refused), "rejected change")
+            note(f"Nothing {outcome} changed, because of {count}.")
+        if args.json:
+            say_json([_json(c, verdicts[c.name], done=False) for c in changes])
+        is_forbidden = any(it.status == Forbidden.status for it in verdicts.values())
+        return Forbidden.exit_code if is_forbidden else int(bool(refused))
+    if not (args.yes or _may_delete(sum(c.kind == "delete" for c in changes))):
         note("Nothing was changed.")
         return 1
-    refused = await save_each("applying", steps)
-    for name, error in refused.items():
-        note(f"{paint('rejected:', 'red')} {words.cell(name)}: {words.printable(error.message)}")
-    if args.json:
-        say_json([_json(c, refused.get(c.name), done=not args.dry_run) for c in changes])
-    elif steps:
-        say(f"Applied {len(steps) - len(refused)} of {words.plural(len(steps), 'change')}.")
+    return await _save(client, changes, ordered, verdicts, as_json=args.json)
+
+
+async def _verdicts(
+    client: Client,
+    changes: Sequence[JobChange],
+    ordered: Sequence[JobChange],
+    current: Mapping[str, dict[str, Any]],
+) -> dict[str, Verdict]:
+    """Return the error and the warnings of each change."""
+    checked = await check_changes(
+        client,
+        [change.spec for change in ordered if change.spec],
+        delete=[change.name for change in ordered if not change.spec],
+        unchanged=[change.name for change in changes if change.kind == "unchanged"],
+    )
+    verdicts = {change.name: checked.get(change.name, Verdict()) for change in changes}
+    for new, old in likely_renames(changes, current).items():
+        effect = (
+            f"deletes {old!r}, and the new job does not inherit its run history or webhooks"
+            if old in verdicts
+            else f"creates a second job, and {old!r} stays as it is, with its schedule"
+        )
+        warning = (
+            f"This looks like a rename of {old!r}, which runs the same script. Applying {effect}. "
+            f"To rename a job, run `{shlex.join(['croncord', 'job', 'edit', old, '--name', new])}` "
+            "before you apply the file."
+        )
+        verdicts[new] = verdicts[new]._replace(warnings=[*verdicts[new].warnings, warning])
+    return verdicts
+
+
+async def _save(
+    client: Client,
+    changes: Sequence[JobChange],
+    ordered: Sequence[JobChange],
+    verdicts: dict[str, Verdict],
+    *,
+    as_json: bool,
+) -> int:
+    """Make the checked changes; one can still fail if the cluster changes meanwhile."""
+    saving = Saving([(change.name, _step(client, change)) for change in ordered])
+    try:
+        await saving.run("applying")
+    finally:
+        refused = {name: error.message for name, error in saving.refused.items()}
+        _note_rejected(refused)
+        if as_json:
+            done = {*saving.done, *(c.name for c in changes if c.kind == "unchanged")}
+            verdicts |= {name: verdicts[name]._replace(error=it) for name, it in refused.items()}
+            say_json([_json(c, verdicts[c.name], done=c.name in done) for c in changes])
+    if refused:
+        note("Only the rejected changes were not applied.")
+    if ordered and not as_json:
+        say(f"Applied {len(saving.done)} of {words.plural(len(ordered), 'change')}.")
     return 1 if refused else 0
+
+
+def _note_rejected(refused: Mapping[str, str]) -> None:
+    for name, message in refused.items():
+        note(f"{paint('rejected:', 'red')} {words.cell(name)}: {words.printable(message)}")
 
 
 def _names(files: Sequence[Path]) -> str:
@@ -197,13 +267,14 @@ def _say_script_difference(before: str, after: str) -> None:
         say("      only line endings differ")
 
 
-def _json(change: JobChange, error: Exception | None, *, done: bool) -> dict[str, Any]:
+def _json(change: JobChange, verdict: Verdict, *, done: bool) -> dict[str, Any]:
     return {
         "job": change.name,
         "change": change.kind,
         "differences": [
             {"field": d.field, "before": d.before, "after": d.after} for d in change.differences
         ],
-        "done": done and error is None,
-        "error": str(error) if error else None,
+        "done": done,
+        "error": verdict.error or None,
+        "warnings": list(verdict.warnings),
     }

@@ -50,6 +50,7 @@ READ_ONLY = frozenset(
         "script_sha256",
         "script_bytes",
         "placement",
+        "warnings",
     }
 )
 """Fields of a job that the cluster adds. A body may hold them as it was read; they change nothing."""

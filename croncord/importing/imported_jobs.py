@@ -6,6 +6,7 @@ from datetime import datetime
 from itertools import islice
 from typing import Any, Final, Protocol, TypeVar
 
+from croncord.domain.dependency_order import upstream_first
 from croncord.domain.model import JobSpec
 from croncord.domain.ticks import ticks_after
 from croncord.domain.validation import read_job_without_patterns
@@ -122,13 +123,11 @@ Becoming = TypeVar("Becoming", bound=HasSpec)
 
 
 def in_order(items: Iterable[Becoming]) -> Iterator[Becoming]:
-    """Yield jobs after those that they run after, which must be there first."""
+    """Return jobs after those that they run after, which must be there first."""
     waiting = {item.spec.name: item for item in items if item.spec is not None}
-    while waiting:
-        ready = [
-            name
-            for name, item in waiting.items()
-            if item.spec is not None and not any(entry.job in waiting for entry in item.spec.after)
-        ]
-        for name in ready or list(waiting):  # a circle: the node refuses it with its reason
-            yield waiting.pop(name)
+
+    def upstream_of(name: str) -> list[str]:
+        spec = waiting[name].spec
+        return [entry.job for entry in spec.after if entry.job in waiting] if spec else []
+
+    return (waiting[name] for name in upstream_first(waiting, upstream_of))

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from croncord.domain.dependency_order import upstream_first
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, script_sha256
 from croncord.domain.validation import READ_ONLY, composed, read_job_without_patterns
@@ -58,6 +59,42 @@ def plan(
         surplus = sorted(current.keys() - set(names))
         changes += [JobChange("delete", n, version=current[n]["version"]) for n in surplus]
     return changes
+
+
+def in_saving_order(
+    changes: Sequence[JobChange], current: Mapping[str, dict[str, Any]]
+) -> list[JobChange]:
+    """Return the changes in an order in which no step is refused because of a later one.
+
+    Upstream jobs are saved first. Deletions follow, downstream jobs first.
+    """
+    by_name = {change.name: change for change in changes if change.kind != "unchanged"}
+
+    def upstream_of(name: str) -> list[str]:
+        if name in by_name and (spec := by_name[name].spec):
+            return [entry.job for entry in spec.after]
+        return [entry["job"] for entry in current.get(name, {}).get("after", ())]
+
+    ordered = [by_name[name] for name in upstream_first(by_name, upstream_of) if name in by_name]
+    return [*(it for it in ordered if it.spec), *(it for it in reversed(ordered) if not it.spec)]
+
+
+def likely_renames(
+    changes: Sequence[JobChange], current: Mapping[str, dict[str, Any]]
+) -> dict[str, str]:
+    """Return new names with the existing job, absent from the files, that does the same work."""
+    defined = {change.name for change in changes if change.spec}
+    absent = {_work(job): name for name, job in current.items() if name not in defined}
+    new = (change.spec for change in changes if change.spec and change.kind == "create")
+    return {spec.name: old for spec in new if (old := absent.get(_work(_fields(spec))))}
+
+
+def _work(job: Mapping[str, Any]) -> bytes:
+    """Identify what a job runs and where, for a job from the API or from `_fields`."""
+    script = job.get("script_sha256") or job["script"]
+    where = [job["user"], job["working_directory"], job["target"]["nodes"], job["target"]["labels"]]
+    defaults = {it["name"]: it["default"] for it in job.get("parameters", ())}
+    return msgspec.json.encode([script, job["environment"], defaults, where], order="sorted")
 
 
 def _change(spec: JobSpec, job: dict[str, Any] | None) -> JobChange:

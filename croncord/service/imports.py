@@ -31,6 +31,8 @@ from croncord.pacing import paced
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service.caller import Caller
+from croncord.service.idempotency import handling_repetition
+from croncord.service.job_check import JobChanges
 from croncord.service.jobs import JobService
 from croncord.service.placing import placement
 from croncord.service.slots import Slots
@@ -191,17 +193,19 @@ class ImportService:
             around = Around(await self._current(caller), state.level, self._state_client.now())
             kind, read_as, items = await asyncio.to_thread(read_text, wish, around)
         async for item in paced(items):
-            await self._check(caller, item, wish)
+            self._complete(item, wish)
+        await self._check(caller, items, wish.jobs, with_warnings=kind in {"toml", "json"})
         if not wish.dry_run:
-            await self._make(caller, items, wish.jobs)
+            with handling_repetition():  # a repeated import finds its jobs unchanged
+                await self._make(caller, items, wish.jobs)
         shown = [self._view(item) async for item in paced(items)]
         return ImportAnswer(kind=kind, read_as=read_as, items=shown)
 
     async def _current(self, caller: Caller) -> dict[str, dict[str, Any]]:
         return {job["name"]: job async for job in self._jobs.all(caller)}
 
-    async def _check(self, caller: Caller, item: _Item, wish: ImportWish) -> None:
-        """Complete a definition, and refuse what the caller could not save."""
+    def _complete(self, item: _Item, wish: ImportWish) -> None:
+        """Add what the request says about all new jobs, and the script that a job keeps."""
         if item.spec is None or item.change == "unchanged":
             return
         if item.change == "create":
@@ -210,12 +214,28 @@ class ImportService:
         if "script" in item.kept:
             job = self._state_client.state.job_named(item.name)
             item.spec = replace(item.spec, script=job.spec.script if job else "")
-        try:
-            await self._jobs.check_definition(caller, item.spec)
-        except NotReady:
-            raise
-        except CronCordError as error:
-            item.refusal = error.message
+
+    async def _check(
+        self,
+        caller: Caller,
+        items: Sequence[_Item],
+        chosen: Collection[str] | None,
+        *,
+        with_warnings: bool,
+    ) -> None:
+        """Refuse what saving would refuse. Jobs that are not chosen come last, to affect no other."""
+        saved = [item for item in in_order(items) if item.change in {"create", "update"}]
+        saved.sort(key=lambda item: chosen is not None and item.name not in chosen)
+        deleted = [item for item in items if item.change == "delete"]
+        changes = JobChanges(
+            save=tuple([write_fields(item.spec) async for item in paced(saved)]),
+            delete=tuple(item.name for item in deleted),
+        )
+        report = await self._jobs.checks.changes(caller, changes)
+        for item, checked in zip((*saved, *deleted), report.items, strict=True):
+            item.refusal = item.refusal or checked.error or ""
+            if with_warnings:
+                item.notes = [*item.notes, *checked.warnings]
 
     async def _make(
         self, caller: Caller, items: Sequence[_Item], chosen: Collection[str] | None

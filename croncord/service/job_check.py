@@ -1,44 +1,73 @@
 """A definition, looked at before it is saved: what is wrong, what is odd, what will happen."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from datetime import datetime
-from itertools import islice
-from statistics import median
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
 
-from croncord.calendars import closed_by
-from croncord.domain.lifecycle import RunState
-from croncord.domain.model import Calendar, Job, JobSpec
+from croncord.domain.model import Job, JobSpec, Value
 from croncord.domain.parameters import preset_values
 from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
-from croncord.domain.run_history import span
-from croncord.domain.ticks import pace, ticks_after
-from croncord.domain.written_fields import misplaced_field_warnings
-from croncord.errors import FieldError, Invalid
+from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.pacing import paced
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.caller import Caller
 from croncord.service.edits import tick_changes
-from croncord.service.lookup import may_use_secret, naming_errors, plainly_named, sees
+from croncord.service.hidden_jobs import job_in_reach
+from croncord.service.job_draft import JobDraft
+from croncord.service.job_warnings import JobWarnings
+from croncord.service.lookup import find_job, naming_errors, plainly_named, sees
 from croncord.service.patterns import PatternChecker
-from croncord.service.pending_reason import without_cpu_limits
 from croncord.service.placing import placement
 from croncord.service.script_check import ScriptFacts, script_facts
 from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json
-from croncord.state.jobs_apply import timing
+from croncord.service.views import Json, View
+from croncord.state.jobs_apply import TIMING_FIELDS
+from croncord.state.level_apply import NeedsUpgrade
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
 SHOWN_TIMES = 10
-_LOOKED_AT = 10_000
-"""So many ticks are looked at for those that calendars let run."""
+_REFUSALS = (Invalid, Forbidden, Conflict, NotFound)
 _SYNTAX_CHECKS_AT_ONCE = 2
 
 SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
 """Given a script and its language (`bash`, `sh`, `python`), finds wrong lines without running it."""
+
+
+class JobChanges(Value, frozen=True, kw_only=True):
+    """Changes to check. The jobs in `save` are saved by name, in order; then `delete` is applied.
+
+    `unchanged` names more jobs for which to report warnings.
+    """
+
+    save: tuple[dict[str, Any], ...] = ()
+    delete: tuple[str, ...] = ()
+    unchanged: tuple[str, ...] = ()
+
+
+class CheckedChange(View, frozen=True, kw_only=True):
+    """The result for one job. `error` and the HTTP `status` are null if the change is accepted.
+
+    `warnings` are those that apply after all changes.
+    """
+
+    job: str
+    error: str | None
+    status: int | None
+    warnings: list[str]
+
+
+class ChangesReport(View, frozen=True, kw_only=True):
+    """The result of checking changes, in the order `save`, `delete`, `unchanged`.
+
+    `complete` is false if you cannot edit any job. Then permissions, secrets and channels are not
+    checked.
+    """
+
+    complete: bool
+    items: list[CheckedChange]
 
 
 class JobCheck:
@@ -56,6 +85,65 @@ class JobCheck:
         self._check_syntax = check_syntax
         self._syntax_slots = Slots("script checks", _SYNTAX_CHECKS_AT_ONCE)
         self._patterns = patterns
+        self._change_slots = Slots("job checks", 2)
+
+    async def warnings(self, caller: Caller, ref: str, *, stale: bool = False) -> list[str]:
+        """Return the warnings that currently apply to a saved job."""
+        state = await self._state_client.read(stale=stale)
+        job = job_in_reach(state, caller, find_job(state, caller, ref))
+        return await self._warner(caller).of(job.spec, job)
+
+    def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
+        """Whether the job depends on a job that the caller cannot see, by this node's own copy."""
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        return job is not None and job_in_reach(state, caller, job).spec.after != job.spec.after
+
+    async def changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
+        """Check changes as if they were made one after another, without making them."""
+        caller.require("viewer")
+        async with self._change_slots.hold(caller.name):
+            await self._state_client.read()
+            return await self._changes(caller, changes)
+
+    async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
+        draft = JobDraft(self._state_client, self._patterns, caller)
+        items: list[CheckedChange] = []
+        accepted: dict[int, tuple[JobSpec, Job | None]] = {}
+
+        async def save(name: str, fields: Json) -> None:
+            old = draft.find(name)
+            spec = await self._patterns.read_job(caller, fields, old.spec if old else None)
+            await draft.save(spec, old)
+            accepted[len(items)] = spec, old
+
+        async def keep(name: str) -> None:
+            if job := draft.find(name):
+                accepted[len(items)] = job_in_reach(draft.state, caller, job).spec, job
+
+        async def attempt(name: str, change: Awaitable[None]) -> None:
+            message, status = None, None
+            try:
+                await change
+            except _REFUSALS as error:
+                message, status = error.message, error.status
+            items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
+
+        async for fields in paced(changes.save):
+            name = given if isinstance(given := fields.get("name"), str) else ""
+            await attempt(name, save(name, fields))
+        async for name in paced(changes.delete):
+            await attempt(name, draft.delete(name))
+        async for name in paced(changes.unchanged):
+            await attempt(name, keep(name))
+        warner = self._warner(caller, draft.state)
+        async for index, (spec, old) in paced(accepted.items()):
+            items[index].warnings.extend(await warner.of(spec, old))
+        return ChangesReport(complete=draft.is_complete, items=items)
+
+    def _warner(self, caller: Caller, draft: ClusterState | None = None) -> JobWarnings:
+        state, now = self._state_client.state, self._state_client.now()
+        return JobWarnings(state, caller, now, self._node_reports(), draft=draft)
 
     async def report(self, caller: Caller, fields: Json, state: ClusterState) -> Json:
         """Return `{valid, errors, warnings, next, description, notes, script, matching_nodes, placement, ticks}`.
@@ -70,10 +158,13 @@ class JobCheck:
         errors, spec = await self._read(caller, fields, stored)
         if taken is not None and taken.id != fields.get("id"):
             errors.append(FieldError("name", f"job {taken.name!r} already exists"))
+        if stored is None:
+            old = None
         if spec is not None:
             spec = plainly_named(spec, old)
             errors += naming_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
+            errors = errors or await self._saving_errors(caller, spec, old)
         told: Json = {
             "valid": not errors,
             "errors": [{"field": e.field, "message": e.message} for e in errors],
@@ -87,17 +178,20 @@ class JobCheck:
             "ticks": None,
         }
         if spec is not None:
-            if old is not None and not sees(caller, old):
-                old = None
             wrong = {e.field.partition(".")[0] for e in errors}
-            told |= await self._forecast(spec, state, wrong, old)
-            told["warnings"] += [
-                *misplaced_field_warnings(spec),
-                *_unseen_upstream(spec, state, caller),
-                *_never_in_one_flow(spec, state),
-                *_unseen_secrets(spec, state, caller),
-            ]
+            told |= await self._forecast(caller, spec, wrong, old)
         return told
+
+    async def _saving_errors(
+        self, caller: Caller, spec: JobSpec, old: Job | None
+    ) -> list[FieldError]:
+        """Return why saving would refuse a well-formed definition."""
+        draft = JobDraft(self._state_client, self._patterns, caller)
+        try:
+            await draft.save(spec, draft.find(old.id) if old else None)
+        except _REFUSALS as error:
+            return field_errors(error, caller, spec.tags)
+        return []
 
     async def _read(
         self, caller: Caller, fields: Json, stored: JobSpec | None
@@ -117,20 +211,15 @@ class JobCheck:
             return errors + list(error.errors), None
 
     async def _forecast(
-        self, spec: JobSpec, state: ClusterState, wrong: set[str], old: Job | None
+        self, caller: Caller, spec: JobSpec, wrong: set[str], old: Job | None
     ) -> Json:
-        now = self._state_client.now()
-        times: list[datetime] = []
-        told: Json = {}
-        warnings = []
-        if not wrong & {"schedule", "timezone", "dst", "start_at", "end_at"}:
+        state, now = self._state_client.state, self._state_client.now()
+        warner = self._warner(caller)
+        told: Json = {"warnings": await warner.of(spec, old, wrong)}
+        if wrong.isdisjoint(TIMING_FIELDS):
             told["ticks"] = tick_changes(spec, old, now)
+            told["next"] = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
-            is_kept = old is not None and timing(old.spec) == timing(spec)
-            anchor = old.anchor if old is not None and is_kept else now
-            ticks = islice(ticks_after(spec, key, anchor, now), _LOOKED_AT)
-            calendars = [it for name in spec.calendars if (it := state.calendars.get(name))]
-            times = await _first_allowed(ticks, calendars)
             notes = [
                 note
                 async for expr in paced(spec.schedule)
@@ -141,37 +230,11 @@ class JobCheck:
             ]
             told["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
             told["notes"] = list(dict.fromkeys(notes))
-            if not times and spec.schedule != ("@manual",):
-                warnings.append(
-                    "The job's calendars block all of its upcoming scheduled runs."
-                    if next(ticks_after(spec, key, anchor, now), None)
-                    else "The schedule has no future run times."
-                )
-        if old is not None:
-            warnings += _too_slow(old, state, spec)
-        warnings += [
-            f"Calendar {name!r} does not exist yet."
-            for name in spec.calendars
-            if name not in state.calendars
-        ]
         if "target" not in wrong:
             nodes = [node for node in state.nodes.values() if matches(spec.target, node)]
             told["matching_nodes"] = [node.name for node in nodes]
             told["placement"] = placement(state, spec).text
-            if not nodes:
-                warnings.append(
-                    "No node currently matches the job's target, so its runs would be missed."
-                )
-            elif not any(node.up and not node.draining for node in nodes):
-                warnings.append("All matching nodes are currently down or draining.")
-            elif spec.limits.cpu_percent is not None and without_cpu_limits(
-                self._node_reports()
-            ).issuperset(node.name for node in nodes):
-                warnings.append(
-                    "No matching node can currently enforce limits.cpu_percent, so runs would "
-                    "not start. Run `croncord node show` to see what a node is missing."
-                )
-        return told | {"next": [iso_utc(time) for time in times], "warnings": warnings}
+        return told
 
     async def _script(self, caller: Caller, script: object) -> Json:
         text = script if isinstance(script, str) else ""
@@ -188,81 +251,12 @@ class JobCheck:
         }
 
 
-async def _first_allowed(
-    ticks: Iterable[datetime], calendars: Sequence[Calendar]
-) -> list[datetime]:
-    """Return the first scheduled times that the calendars allow."""
-    times = []
-    async for tick in paced(ticks):
-        if not closed_by(calendars, tick):
-            times.append(tick)
-        if len(times) == SHOWN_TIMES:
-            break
-    return times
-
-
-def _too_slow(old: Job, state: ClusterState, spec: JobSpec) -> list[str]:
-    """Warn when the last runs took longer than there is between two ticks."""
-    took = [
-        (run.finished_at - run.started_at).total_seconds()
-        for run in state.recent.get(old.id, ())
-        if run.state is RunState.SUCCEEDED and run.started_at and run.finished_at
-    ]
-    between = pace(spec.schedule, spec.timezone)
-    if not took or between is None or median(took) <= between:
-        return []
-    usual = span(round(median(took)))
-    return [
-        (
-            f"Recent runs took about {usual}, which is longer than the {span(between)} between "
-            "scheduled runs."
-        )
-    ]
-
-
-def _unseen_upstream(spec: JobSpec, state: ClusterState, caller: Caller) -> list[str]:
-    found = {
-        entry.job: state.job_named(entry.job) for entry in spec.after if entry.job != spec.name
-    }
-    return [
-        f"Upstream job {name!r} does not exist yet."
-        for name, job in found.items()
-        if job is None or not sees(caller, job)
-    ]
-
-
-def _never_in_one_flow(spec: JobSpec, state: ClusterState) -> list[str]:
-    """Warn when no job starts all those that a job waits for together."""
-    names = dict.fromkeys(entry.job for entry in spec.after)
-    if spec.after_mode == "any" or len(names) < 2:
-        return []
-    if set.intersection(*(_with_all_before(state, name) for name in names)):
-        return []
-    listed = ", ".join(names)
-    return [
-        (
-            f"This job would never start: it waits for all of {listed} to finish in the same "
-            "workflow, but no workflow runs all of those jobs."
-        )
-    ]
-
-
-def _with_all_before(state: ClusterState, name: str) -> set[str]:
-    """Return the job of that name and those that it runs after, however far."""
-    found, todo = {name}, [name]
-    while todo:
-        job = state.job_named(todo.pop())
-        before = {entry.job for entry in job.spec.after} if job is not None else set()
-        todo += before - found
-        found |= before
-    return found
-
-
-def _unseen_secrets(spec: JobSpec, state: ClusterState, caller: Caller) -> list[str]:
-    found = {name: state.secrets.get(name) for name in spec.secrets}
-    return [
-        f"Secret {name!r} does not exist. Before you save, create the secret or remove it from "
-        "the job."
-        for name, secret in found.items()
-        if secret is None or not may_use_secret(caller, secret)
-    ]
+def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> list[FieldError]:
+    """Return why saving a job with those tags was refused, by the field that has to change."""
+    if isinstance(error, Invalid):
+        return list(error.errors)
+    if isinstance(error, Forbidden):
+        field = "target.labels" if caller.may_job("edit", tags) else "tags"
+    else:
+        field = "" if isinstance(error, NeedsUpgrade) else "name"
+    return [FieldError(field, f"{error.message}. {error.hint}" if error.hint else error.message)]

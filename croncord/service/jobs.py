@@ -10,11 +10,9 @@ from typing import Any
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.parameters import preset_values
 from croncord.domain.policy import matches
 from croncord.domain.preview import Preview, preview
 from croncord.domain.run import run_id
-from croncord.domain.ticks import first_undecided
 from croncord.domain.validation import (
     READ_ONLY,
     decode_script,
@@ -29,14 +27,13 @@ from croncord.service.caller import Caller
 from croncord.service.edits import version_rows
 from croncord.service.filters import Values, values_of
 from croncord.service.given_files import Files, GivenFilesService
-from croncord.service.hidden_jobs import job_in_reach, refused_in_reach, with_hidden_upstream
+from croncord.service.hidden_jobs import job_in_reach
+from croncord.service.idempotency import handling_repetition
 from croncord.service.job_check import JobCheck, SyntaxCheck
 from croncord.service.job_order import SORTS, follow, is_kept, sort_key
+from croncord.service.job_saving import delete_job, save_job
 from croncord.service.lookup import (
     find_job,
-    naming_errors,
-    plainly_named,
-    require_definition,
     require_variables,
     seen_jobs,
 )
@@ -44,6 +41,7 @@ from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
 from croncord.service.placing import placement
+from croncord.service.run_request import RepeatedRuns, RunRequest
 from croncord.service.run_values import run_values
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient, again_if_deposed
@@ -56,7 +54,7 @@ from croncord.service.views import (
     facts_json,
     spec_json,
 )
-from croncord.state.commands import DeleteJob, PauseJob, PutJob, TriggerRun
+from croncord.state.commands import PauseJob, TriggerRun
 from croncord.state.state import VERSIONS_KEPT, ClusterState
 from croncord.vitals import NodeReport
 
@@ -98,7 +96,8 @@ class JobService:
         self._patterns = patterns
         self._vault = vault
         self._runs = runs
-        self._check = JobCheck(state_client, check_syntax, node_reports, patterns)
+        self.checks = JobCheck(state_client, check_syntax, node_reports, patterns)
+        self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
         self._open_ticks = OpenTicks()
         self._listed = ListedSpecs()
 
@@ -201,14 +200,7 @@ class JobService:
     async def validate(self, caller: Caller, fields: Json) -> Json:
         """Check a definition as create would, without creating."""
         caller.require("viewer")
-        return await self._check.report(caller, fields, await self._state_client.read())
-
-    async def check_definition(self, caller: Caller, spec: JobSpec) -> None:
-        """Raise Forbidden or Invalid when the caller may not save that definition under its name."""
-        state = self._state_client.state
-        old = find_job(state, caller, spec.name, "edit", missing_ok=True)
-        _allowed(state, caller, spec, old)
-        await self._patterns.check_job(caller, spec, old.spec if old else None)
+        return await self.checks.report(caller, fields, await self._state_client.read())
 
     # Changing
 
@@ -282,12 +274,7 @@ class JobService:
     ) -> None:
         """Delete a job; with `kill` what runs is ended too."""
         job = find_job(await self._state_client.read(), caller, ref, "edit")
-        with refused_in_reach(self._state_client.state, caller, job.id):
-            await self._state_client.propose(
-                lambda at: DeleteJob(
-                    at=at, by=caller.name, job_id=job.id, kill=kill, expect_version=if_match
-                )
-            )
+        await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
 
     async def pause(self, caller: Caller, ref: str) -> Json:
         """Skip the job's ticks from now on."""
@@ -318,10 +305,14 @@ class JobService:
         `parameters` answers what the job asks for: text, numbers or truth values by name. `environment`
         gives other values to the job's own variables; more takes who may edit the job. `files` are for
         parameters that ask for one; of the run `like` those count for which there is no other.
-        An every-node job gets a run per matching node; the first is returned.
+        An every-node job gets a run per matching node; the first is returned. Raises Invalid for a known
+        key with a different request.
         """
         agreed = await self._state_client.read(for_change=True)
         job = find_job(agreed, caller, ref, "run")
+        request = RunRequest(environment or {}, parameters or {}, node, at, fire_dependents)
+        if idempotency_key and f"{job.id}/{idempotency_key}" in agreed.keys:
+            return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
         require_variables(caller, job, environment or {})
         errors = list(environment_errors(environment or {}))
         on = agreed.nodes.get(node)
@@ -347,25 +338,29 @@ class JobService:
             caller=caller,
             files=files,
         )
-        key = f"manual:{idempotency_key or secrets.token_hex(8)}"
+        # Files are stored under the run's ID, which a concurrent request with the same key must not get.
+        key = f"manual:{idempotency_key if idempotency_key and not files else secrets.token_hex(8)}"
         new_id = run_id(job.id, run_at or self._state_client.now(), key, node)
         async with self._given_files.kept_for(new_id, files) as given:
-            value = await self._state_client.propose(
-                lambda at: TriggerRun(
-                    at=at,
-                    by=caller.name,
-                    job_id=job.id,
-                    run_id=new_id if given else run_id(job.id, run_at or at, key, node),
-                    run_at=run_at,
-                    environment=values.environment,
-                    secrets=values.secrets,
-                    given=given,
-                    node=node,
-                    idempotency_key=idempotency_key,
-                    fire_dependents=fire_dependents,
-                    address_id=address_id,
+            digest = await self._repeats.digest(idempotency_key, request, given)
+            with handling_repetition(enabled=bool(idempotency_key)):
+                value = await self._state_client.propose(
+                    lambda at: TriggerRun(
+                        at=at,
+                        by=caller.name,
+                        job_id=job.id,
+                        run_id=new_id if given else run_id(job.id, run_at or at, key, node),
+                        run_at=run_at,
+                        environment=values.environment,
+                        secrets=values.secrets,
+                        given=given,
+                        node=node,
+                        idempotency_key=idempotency_key,
+                        request_digest=digest,
+                        fire_dependents=fire_dependents,
+                        address_id=address_id,
+                    )
                 )
-            )
         return self._runs.started(caller, value)
 
     def _later(self, text: str, job: Job) -> datetime:
@@ -380,30 +375,9 @@ class JobService:
     async def _put(
         self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None
     ) -> Json:
-        state = self._state_client.state
-        spec = _allowed(state, caller, spec, state.jobs.get(job_id))
-        if errors := await self._patterns.value_errors(caller, preset_values(spec)):
-            raise Invalid(errors)
-        if current := self._state_client.state.jobs.get(job_id):
-            # Its tags may have changed while the pattern checks were queued.
-            caller.require_job("edit", current.spec.tags)
-
-        def command(at: datetime) -> PutJob:
-            now = self._state_client.state
-            old = now.jobs.get(job_id)
-            return PutJob(
-                at=at,
-                by=caller.name,
-                job_id=job_id,
-                spec=spec,
-                next_due=first_undecided(spec, old, job_id, at),
-                decided_until=old.decided_until if old and now.level >= 3 else None,
-                expect_version=expect_version,
-                must_exist=expect_version != 0,
-            )
-
-        with refused_in_reach(state, caller, job_id, spec):
-            job: Job = await self._state_client.propose(command)
+        job = await save_job(
+            self._state_client, self._patterns, caller, job_id, spec, expect_version=expect_version
+        )
         return self._shown(caller, job, self._state_client.state)
 
     async def _set_paused(self, caller: Caller, ref: str, *, paused: bool) -> Json:
@@ -417,17 +391,6 @@ class JobService:
         next_run, where = self._open_ticks.next(state, job), placement(state, job.spec)
         facts = facts_json(job, state, next_run=next_run, where=where)
         return spec_json(job_in_reach(state, caller, job).spec) | facts
-
-
-def _allowed(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> JobSpec:
-    """Return the definition as it is saved. Raises Forbidden and Invalid."""
-    if old is not None:
-        spec = with_hidden_upstream(state, caller, spec, old)
-    spec = plainly_named(spec, old)
-    require_definition(state, caller, spec, old)
-    if errors := list(naming_errors(spec, old)):
-        raise Invalid(errors)
-    return spec
 
 
 def _has_words(spec: JobSpec, words: Iterable[str]) -> bool:

@@ -151,8 +151,7 @@ class StateClient:
                     await self.replica.barrier()
                 _check_caller()
             command = msgspec.structs.replace(build(self.now()), address=caller_address.get())
-            if len(encode_command(command)) > COMMAND_BYTES_MAX:
-                raise Invalid([FieldError("", "the change is too large to replicate")])
+            require_replicable(command)
             request_id = None if request is None else self._request_id(request)
             try:
                 outcome = await self.replica.propose(
@@ -166,7 +165,7 @@ class StateClient:
             if refusal is None:
                 return outcome.value
             if refusal.code != "behind" or self.clock.monotonic() >= give_up_at:
-                raise _refused(refusal)
+                raise error_of(refusal)
             await self.clock.sleep(_RETRY_SECONDS)
 
     def _request_id(self, request: RepeatableRequest) -> bytes:
@@ -215,7 +214,16 @@ def _check_caller() -> None:
         check()
 
 
-def _refused(refusal: Refusal) -> CronCordError:
+def require_replicable(command: AnyCommand) -> None:
+    """Raise Invalid if a command is too large for the Raft log."""
+    if len(encode_command(command)) > COMMAND_BYTES_MAX:
+        raise Invalid([FieldError("", "the change is too large to replicate")])
+
+
+def error_of(refusal: Refusal) -> CronCordError:
+    """Return the error that a refusal means."""
+    if refusal.field == "idempotency_key":
+        return key_reused()
     if refusal.code == "invalid":
         return Invalid([FieldError(refusal.field, refusal.message)])
     if refusal.code == "version":

@@ -47,6 +47,7 @@ ROWS = (
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
         POST /api/v1/jobs:validate
+        POST /api/v1/jobs:check
         GET /api/v1/runs
         GET /api/v1/calendars
         GET /api/v1/calendars/{calendar}
@@ -73,6 +74,7 @@ ROWS = (
         GET /api/v1/jobs/{job}/versions
         GET /api/v1/jobs/{job}/backfill
         GET /api/v1/jobs/{job}/why
+        GET /api/v1/jobs/{job}/warnings
         GET /api/v1/runs/{run}
         GET /api/v1/runs/{run}/log
         GET /api/v1/runs/{run}/files

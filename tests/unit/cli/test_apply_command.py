@@ -131,7 +131,8 @@ def test_the_plan_can_be_json(croncord, jobs_file):
     _, out, _ = croncord("job", "apply", "-f", str(jobs_file), "--dry-run", "--json")
     first, _ = json.loads(out)
     assert first == {
-        "job": "a", "change": "create", "differences": [], "done": False, "error": None
+        "job": "a", "change": "create", "differences": [], "done": False, "error": None,
+        "warnings": [],
     }  # fmt: skip
 
 

@@ -91,8 +91,8 @@ async def test_nothing_stays_of_files_with_which_nothing_was_started(office, mon
     monkeypatch.setattr(given_files, "BYTES_MAX", 10)
     with pytest.raises(TooLarge):
         await run(OPERATOR, "load", files=report(b"12345", b"678901"))
-    assert len(kept) == 3
-    assert [office.logs.status(key) is not None for key in kept] == [True, False, False]
+    assert len(kept) == 2
+    assert [office.logs.status(key) is not None for key in kept] == [True, False]
 
 
 async def test_a_run_without_files_has_none(office):

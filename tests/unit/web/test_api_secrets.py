@@ -76,7 +76,7 @@ async def test_a_wrong_secret_is_refused_with_the_field(door, name, body, field)
 async def test_a_job_that_names_an_unknown_secret_is_refused(door):
     assert await door.wrong_fields("POST", "/api/v1/jobs", json=JOB) == ["secrets"]
     report = await (await door.ask("POST", "/api/v1/jobs:validate", json=JOB)).json()
-    assert "Secret 'TOKEN' does not exist" in report["warnings"][-1]
+    assert report["errors"] == [{"field": "secrets", "message": "no secret is named 'TOKEN'"}]
 
 
 async def test_a_secret_in_use_is_kept_unless_forced(kept):

@@ -1,0 +1,160 @@
+"""Warnings about a job definition that is valid but will probably not do what its author expects."""
+
+from collections.abc import Collection, Iterator, Sequence
+from datetime import datetime
+from itertools import islice
+from statistics import median
+
+from croncord.calendars import closed_by
+from croncord.domain.dependency_order import upstream_first
+from croncord.domain.lifecycle import RunState
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.policy import matches
+from croncord.domain.run_history import span
+from croncord.domain.ticks import pace, ticks_after
+from croncord.domain.written_fields import misplaced_field_warnings
+from croncord.pacing import paced
+from croncord.service.caller import Caller
+from croncord.service.lookup import may_use_secret, sees
+from croncord.service.pending_reason import without_cpu_limits
+from croncord.state.jobs_apply import TIMING_FIELDS, timing
+from croncord.state.state import ClusterState
+from croncord.vitals import NodeReport
+
+_LOOKED_AT = 10_000
+"""So many scheduled times are searched for those that the calendars allow."""
+_MANUAL = ("@manual",)
+
+
+class JobWarnings:
+    """Finds the warnings for one caller at one moment."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        caller: Caller,
+        now: datetime,
+        node_reports: Sequence[NodeReport],
+        *,
+        draft: ClusterState | None = None,
+    ) -> None:
+        """Upstream jobs are looked up in `draft`, if given, which must not change any more."""
+        self._state = state
+        self._graph = draft or state
+        self._caller = caller
+        self._now = now
+        self._node_reports = node_reports
+        self._starts: dict[str, frozenset[str]] = {}
+
+    async def of(self, spec: JobSpec, old: Job | None, wrong: Collection[str] = ()) -> list[str]:
+        """Return the warnings for saving `spec` over `old`, except about the `wrong` fields."""
+        found = []
+        if spec.schedule != _MANUAL and not any(name in wrong for name in TIMING_FIELDS):
+            found += await self._schedule(spec, old)
+        if old is not None:
+            found += self._too_slow(spec, old)
+        if "calendars" not in wrong:
+            missing = (name for name in spec.calendars if name not in self._state.calendars)
+            found += [f"Calendar {name!r} does not exist yet." for name in missing]
+        if "target" not in wrong:
+            found += self._nodes(spec)
+        found += misplaced_field_warnings(spec)
+        found += self._dependencies(spec)
+        if "secrets" not in wrong:
+            found += self._secrets(spec, old)
+        return found
+
+    async def allowed_times(self, spec: JobSpec, old: Job | None, count: int) -> list[datetime]:
+        """Return the first scheduled times that the job's calendars allow."""
+        calendars = [it for name in spec.calendars if (it := self._state.calendars.get(name))]
+        times = []
+        async for tick in paced(islice(self._ticks(spec, old), _LOOKED_AT)):
+            if not closed_by(calendars, tick):
+                times.append(tick)
+            if len(times) == count:
+                break
+        return times
+
+    def _ticks(self, spec: JobSpec, old: Job | None) -> Iterator[datetime]:
+        is_kept = old is not None and timing(old.spec) == timing(spec)
+        anchor = old.anchor if old is not None and is_kept else self._now
+        return ticks_after(spec, old.id if old is not None else "", anchor, self._now)
+
+    async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
+        if await self.allowed_times(spec, old, 1):
+            return []
+        if next(self._ticks(spec, old), None):
+            return ["The job's calendars block all of its upcoming scheduled runs."]
+        return ["The schedule has no future run times."]
+
+    def _too_slow(self, spec: JobSpec, old: Job) -> Iterator[str]:
+        took = [
+            (run.finished_at - run.started_at).total_seconds()
+            for run in self._state.recent.get(old.id, ())
+            if run.state is RunState.SUCCEEDED and run.started_at and run.finished_at
+        ]
+        between = pace(spec.schedule, spec.timezone) if took else None
+        if between is not None and median(took) > between:
+            yield (
+                f"Recent runs took about {span(round(median(took)))}, which is longer than the "
+                f"{span(between)} between scheduled runs."
+            )
+
+    def _nodes(self, spec: JobSpec) -> Iterator[str]:
+        nodes = [node for node in self._state.nodes.values() if matches(spec.target, node)]
+        if not nodes:
+            yield "No node currently matches the job's target, so its runs would be missed."
+        elif not any(node.up and not node.draining for node in nodes):
+            yield "All matching nodes are currently down or draining."
+        elif spec.limits.cpu_percent is not None and without_cpu_limits(
+            self._node_reports
+        ).issuperset(node.name for node in nodes):
+            yield (
+                "No matching node can currently enforce limits.cpu_percent, so runs would "
+                "not start. Run `croncord node show` to see what a node is missing."
+            )
+
+    def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        for name in spec.secrets:
+            secret = self._state.secrets.get(name)
+            if old is not None and name in old.spec.secrets:
+                is_missing = secret is None
+            elif self._caller.may_some_job("edit"):
+                is_missing = secret is None or not may_use_secret(self._caller, secret)
+            else:
+                yield f"Secret {name!r} was not checked, because you cannot edit jobs."
+                continue
+            if is_missing:
+                yield f"Secret {name!r} does not exist. Create it, or remove it from the job."
+
+    def _dependencies(self, spec: JobSpec) -> Iterator[str]:
+        if spec.after and spec.schedule != _MANUAL:
+            yield (
+                "This job runs both on its schedule and after its upstream jobs. Scheduled runs do "
+                "not wait for the upstream jobs. To run it only after them, set the schedule to "
+                "@manual."
+            )
+        known = []
+        for name in dict.fromkeys(entry.job for entry in spec.after if entry.job != spec.name):
+            job = self._graph.job_named(name)
+            if job is not None and sees(self._caller, job):
+                known.append(name)
+            else:
+                yield f"Upstream job {name!r} does not exist yet."
+        is_join = spec.after_mode == "all" and len(known) > 1
+        if is_join and not frozenset.intersection(*map(self._first_steps, known)):
+            yield (
+                f"This job would never start: it waits for all of {', '.join(known)} to finish in "
+                "the same workflow, but no workflow runs all of those jobs."
+            )
+
+    def _first_steps(self, name: str) -> frozenset[str]:
+        """Return the jobs without upstream jobs from which this one is reached."""
+        for each in upstream_first([name], self._upstream, done=self._starts):
+            found = (self._starts.get(upstream, frozenset()) for upstream in self._upstream(each))
+            self._starts[each] = frozenset[str]().union(*found) or frozenset({each})
+        return self._starts[name]
+
+    def _upstream(self, name: str) -> list[str]:
+        job = self._graph.job_named(name)
+        return [entry.job for entry in job.spec.after] if job is not None else []
