@@ -83,9 +83,8 @@ def circumstances(notice: Notice) -> list[str]:
     lines = []
     if notice.nominal_time is not None:
         where = f" on {notice.node}" if notice.node else ""
-        lines.append(
-            f"Scheduled for {_clock(notice.nominal_time)}{where}, attempt {max(1, notice.attempt)}."
-        )
+        attempt = f", attempt {max(1, notice.attempt)}" if notice.run_id else ""
+        lines.append(f"Scheduled for {_clock(notice.nominal_time)}{where}{attempt}.")
     if _is_repeating_skip(notice):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
     if notice.detail and notice.kind != "unusual":

@@ -1,34 +1,204 @@
-"""Finds runs that will hardly end, or have not ended, by the time that their job says."""
+"""Finds the deadlines that jobs have missed or are likely to miss, also where no run exists yet."""
 
+import logging
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
+from functools import partial
 from statistics import median
+from typing import Final, NamedTuple
 
+from croncord.calendars import closed_by
 from croncord.domain.deadline import deadline
-from croncord.domain.lifecycle import Trigger
+from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job
-from croncord.domain.notification import Watch
+from croncord.domain.notification import Unmet, Watch
 from croncord.domain.notify_rules import is_news
+from croncord.domain.run import Run
 from croncord.domain.run_history import span
 from croncord.domain.unusual import seconds_of
-from croncord.state.notify_commands import Deadline
+from croncord.errors import ScheduleError
+from croncord.state.deadlines import has_deadline, has_success, required_after
+from croncord.state.notify_commands import Deadline, MissedDeadline
 from croncord.state.state import ClusterState
 
-_NOTHING = Watch()
+log = logging.getLogger(__name__)
+
+STALE_AFTER: Final = timedelta(hours=24)
+"""A step that still waits for an upstream run is not reported for a deadline older than this."""
+_CALENDAR_SAMPLES: Final = 24
+_NOTHING: Final = Watch()
+_ENDED: Final = {"failed": "failed", "timed_out": "timed out"}
+
+Causes = dict[datetime, Run | Unmet]
+"""Due times without a success, each with the active or finished run that explains it."""
 
 
-def deadlines(state: ClusterState, now: datetime) -> Iterator[Deadline]:
-    """Yield what is to be told now. Back-filled runs are about the past: they have no deadline."""
-    for run in state.open_runs.values():
-        job = state.jobs.get(run.job_id)
-        if job is None or not job.spec.must_end_by or run.trigger is Trigger.BACKFILL:
-            continue
+class Found(NamedTuple):
+    """The result of one check."""
+
+    of_runs: list[Deadline]
+    """Early warnings; below feature level 4 also the deadlines that active runs have missed."""
+    missed: list[MissedDeadline]
+
+
+class Deadlines:
+    """Checks all deadlines. Caches which jobs with a deadline are downstream of which job."""
+
+    def __init__(self) -> None:
+        self.next_at: datetime | None = None
+        """The earliest upcoming deadline that the last check saw."""
+        self._definitions = 0
+        self._downstream: dict[str, list[str]] = {}
+
+    def check(self, state: ClusterState, now: datetime) -> Found:
+        """Return what has to be reported now."""
+        self.next_at = None
+        active: defaultdict[str, list[Run]] = defaultdict(list)
+        for run in state.open_runs.values():
+            active[run.job_id].append(run)
+        causes = self._causes(state, active) if state.level >= 4 else {}
+        found = Found([], [])
+        for job_id in {**active, **causes}:
+            job = state.jobs.get(job_id)
+            if job is None or not job.spec.must_end_by:
+                continue
+            runs = [run for run in active.get(job_id, ()) if has_deadline(state, run)]
+            try:
+                found.of_runs.extend(_of_runs(state, job, runs, now))
+                if state.level >= 4:
+                    reported = state.watches.get(job_id, _NOTHING).deadlines
+                    own = {run.nominal_time: run for run in runs if not reported.get(run.id)}
+                    found.missed.extend(self._missed(state, job, causes.get(job_id, {}) | own, now))
+            except ScheduleError as error:  # a time zone that only other nodes know
+                log.debug("cannot check the deadline of %s: %s", job.name, error)
+        return found
+
+    def _causes(self, state: ClusterState, active: dict[str, list[Run]]) -> dict[str, Causes]:
+        """Return, by job ID, the active upstream runs and the runs that ended without success."""
+        if self._definitions != state.versions.digest:
+            self._definitions, self._downstream = state.versions.digest, {}
+        causes: defaultdict[str, Causes] = defaultdict(dict)
+        for job_id, runs in active.items():
+            if downstream := self._downstream_of(state, job_id):
+                by_due: Causes = {
+                    run.nominal_time: run
+                    for run in runs
+                    if run.fire_dependents and has_deadline(state, run)
+                }
+                for each in downstream:
+                    causes[each] |= by_due
+        for job_id, watch in state.watches.items():
+            for entry in watch.unmet:
+                causes[job_id][entry.due] = entry
+        return causes
+
+    def _downstream_of(self, state: ClusterState, job_id: str) -> list[str]:
+        if job_id not in state.jobs:
+            return []
+        if job_id not in self._downstream:
+            required = required_after(state, state.jobs[job_id], lambda _: False)
+            self._downstream[job_id] = [it.id for it in required if it.spec.must_end_by]
+        return self._downstream[job_id]
+
+    def _missed(
+        self, state: ClusterState, job: Job, causes: Causes, now: datetime
+    ) -> Iterator[MissedDeadline]:
+        """Yield one alert for the job's newly missed deadlines, and dismiss those that need none."""
+        watch = state.watches.get(job.id, _NOTHING)
+        deadline_of = partial(deadline, job.spec.must_end_by, job.spec.timezone)
+        dues = sorted(causes)
+        passed = bisect_right(dues, now, key=deadline_of)
+        if passed < len(dues):
+            upcoming = deadline_of(dues[passed])
+            self.next_at = min(upcoming, self.next_at or upcoming)
+        last = watch.last_deadline
+        known = bisect_right(dues, last, key=deadline_of) if last and last <= now else 0
+        if passed <= known and not (
+            passed and watch.unmet and watch.unmet[0].due <= dues[passed - 1]
+        ):
+            return
+        missed = {
+            at: due
+            for due in dues[known:passed]
+            if _is_required(state, job, causes[due], due, at := deadline_of(due), now)
+        }
+        reported = None
+        if missed:
+            at, reported = max(missed.items())
+            cause = causes[reported]
+            yield MissedDeadline(
+                job_id=job.id,
+                due=reported,
+                at=at,
+                run_id=cause.id if isinstance(cause, Run) else cause.run_id,
+                detail=_explain(state, job, cause),
+                more=len(missed) - 1,
+            )
+        if (newest := dues[passed - 1]) != reported:
+            yield MissedDeadline(job_id=job.id, due=newest, at=deadline_of(newest))
+
+
+def _is_required(  # noqa: PLR0917
+    state: ClusterState, job: Job, cause: Run | Unmet, due: datetime, at: datetime, now: datetime
+) -> bool:
+    """Whether the job should have had a success for a due time by the deadline `at`."""
+    is_stopped = partial(_is_stopped, state, due, at)
+    if cause.job_id == job.id:
+        return cause.reason != Reason.DEPENDENCY_FAILED or not is_stopped(job)
+    if isinstance(cause, Run) and (now - at > STALE_AFTER or has_success(state, job, due)):
+        return False
+    origin = state.jobs.get(cause.job_id)
+    return origin is not None and any(
+        it.id == job.id for it in required_after(state, origin, is_stopped)
+    )
+
+
+def _is_stopped(state: ClusterState, due: datetime, at: datetime, job: Job) -> bool:
+    """Whether a step is paused, or its calendars and dates allow no start before the deadline."""
+    spec, calendars = job.spec, state.calendars_of(job)
+    if (
+        spec.paused
+        or (spec.end_at and spec.end_at <= due)
+        or (spec.start_at and spec.start_at >= at)
+    ):
+        return True
+    step = (at - due) / _CALENDAR_SAMPLES
+    return all(closed_by(calendars, due + step * n) for n in range(_CALENDAR_SAMPLES))
+
+
+def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
+    """Return a sentence that says why the job has no success."""
+    if isinstance(cause, Run):
+        what = "is still running" if cause.claimed_at else "has not started"
+    elif cause.reason == Reason.DEPENDENCY_FAILED:
+        what = "was skipped because an earlier step failed"
+    else:
+        because = f" ({cause.reason.replace('_', ' ')})" if cause.reason else ""
+        what = _ENDED.get(cause.state, f"was {cause.state}{because}")
+    if cause.job_id == job.id:
+        return f"The run {what}."
+    origin = state.jobs[cause.job_id]
+    # Accounts that are limited to tags must not learn the names of other teams' jobs.
+    is_visible = {*job.spec.tags} <= {*origin.spec.tags} or any(
+        entry.job == origin.name for entry in job.spec.after
+    )
+    step = f"the earlier step {origin.name}" if is_visible else "an earlier step"
+    return f"The job has not run, because {step} {what}."
+
+
+def _of_runs(state: ClusterState, job: Job, runs: list[Run], now: datetime) -> Iterator[Deadline]:
+    watch = state.watches.get(job.id, _NOTHING)
+    usual = _usual_seconds(state, job) if runs else 0.0
+    for run in runs:
         at = deadline(job.spec.must_end_by, job.spec.timezone, run.nominal_time)
-        if not is_news(run.id, at, state.watches.get(job.id, _NOTHING), now):
+        if not is_news(run.id, at, watch, now):
             continue
         if now >= at:
-            yield Deadline(run_id=run.id, at=at)
-        elif usual := _usual_seconds(state, job):
+            if state.level < 4:
+                yield Deadline(run_id=run.id, at=at)
+        elif usual:
             began = run.started_at or run.claimed_at or now
             rest = (at - now).total_seconds()
             if usual - (now - began).total_seconds() > rest:
@@ -37,6 +207,6 @@ def deadlines(state: ClusterState, now: datetime) -> Iterator[Deadline]:
 
 
 def _usual_seconds(state: ClusterState, job: Job) -> float:
-    """Return how long the job's last runs took that succeeded; 0 when there was none."""
+    """Return the median duration of the job's recent successful runs, or 0 if there is none."""
     took = map(seconds_of, state.recent.get(job.id, ()))
     return median([seconds for seconds in took if seconds is not None] or [0.0])

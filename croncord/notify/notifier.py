@@ -9,14 +9,13 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from datetime import datetime
-from itertools import islice
 
 from croncord.clock import Clock
 from croncord.domain.channel_kinds import KINDS
 from croncord.domain.notification import Channel, Delivery, Watch
 from croncord.domain.notify_rules import LONGEST_DELAY_SECONDS, is_overdue, next_try, takes_too_long
 from croncord.errors import CronCordError, NoLeader
-from croncord.notify.deadlines import deadlines
+from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations
 from croncord.notify.webhook import DeliveryError, Receipt
 from croncord.state.commands import AnyCommand
@@ -29,7 +28,13 @@ _NOTHING = Watch()
 
 
 def alarms(
-    state: ClusterState, now: datetime, expectations: Expectations, *, term: int, by: str
+    state: ClusterState,
+    now: datetime,
+    expectations: Expectations,
+    deadlines: Deadlines,
+    *,
+    term: int,
+    by: str,
 ) -> RaiseAlarms | None:
     """Return what is to be told of now, at most `BATCH` of each; None for nothing."""
     late = [
@@ -48,11 +53,17 @@ def alarms(
         and job.spec.notify.too_long_seconds is not None
         and takes_too_long(job, run, state.watches.get(job.id, _NOTHING), now)
     ][:BATCH]
-    ends = tuple(islice(deadlines(state, now), BATCH))
-    if not late and not too_long and not ends:
+    found = deadlines.check(state, now)
+    if not (late or too_long or found.of_runs or found.missed):
         return None
     return RaiseAlarms(
-        at=now, by=by, term=term, late=tuple(late), too_long=tuple(too_long), deadlines=ends
+        at=now,
+        by=by,
+        term=term,
+        late=tuple(late),
+        too_long=tuple(too_long),
+        deadlines=tuple(found.of_runs[:BATCH]),
+        missed_deadlines=tuple(found.missed[:BATCH]),
     )
 
 
@@ -83,6 +94,7 @@ class Notifier:
         self._known = 0
         self._look_at = 0.0
         self._expectations = Expectations()
+        self._deadlines = Deadlines()
         self._busy: dict[str, asyncio.Task[None]] = {}
         """Channels that are being handed notices; one task each, so they come in order."""
         self._backoff: dict[str, tuple[int, float]] = {}
@@ -138,7 +150,12 @@ class Notifier:
     async def _raise_alarms(self) -> None:
         self._look_at = self._clock.monotonic() + ALARM_SECONDS
         state, now = self._replica.state, self._clock.now()
-        command = alarms(state, now, self._expectations, term=self._term, by=self._by)
+        command = alarms(
+            state, now, self._expectations, self._deadlines, term=self._term, by=self._by
+        )
+        if self._deadlines.next_at is not None:
+            seconds = max(RETRY_SECONDS, (self._deadlines.next_at - now).total_seconds())
+            self._look_at = min(self._look_at, self._clock.monotonic() + seconds)
         if command is not None:
             await self._propose(command)
 

@@ -11,7 +11,7 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.alert_rules import judge_run
+from croncord.domain.alert_rules import judge_run, with_alert
 from croncord.domain.gates import gates_of, source_of
 from croncord.domain.level import reworded
 from croncord.domain.lifecycle import RunState
@@ -20,7 +20,8 @@ from croncord.domain.notification import Delivery, Kind, Notice, Watch
 from croncord.domain.notify_rules import channels_of, judge, kinds_of, started_anew
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run, run_id
-from croncord.state.notify_commands import Deadline
+from croncord.state.deadlines import unmet_after
+from croncord.state.notify_commands import Deadline, MissedDeadline
 from croncord.state.state import ClusterState
 
 PENDING_MAX = 5000
@@ -39,6 +40,10 @@ def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
     before = state.watches.get(job.id, _NOTHING)
     wanted = kinds_of(job, state.notify_rule)
     if state.level >= 4:
+        for job_id, unmet in unmet_after(state, job, row):
+            watch = state.watches.get(job_id, _NOTHING)
+            keep_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+        before = state.watches.get(job.id, _NOTHING)
         others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
         judged = judge_run(row, before, job, wanted=wanted, others=others, at=at)
     else:
@@ -131,6 +136,54 @@ def tell_of_alarm(
         )
     if notice.kind in kinds_of(job, state.notify_rule):
         tell(state, job, notice, at)
+
+
+def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
+    """Record that a deadline has passed, and return whether that raised an alert.
+
+    Nothing changes if its cause is gone by now; the leader then checks again.
+    """
+    job, before = state.jobs.get(missed.job_id), state.watches.get(missed.job_id, _NOTHING)
+    if job is None or not job.spec.must_end_by:
+        return False
+    settled = [it for it in before.unmet if it.due <= missed.due]
+    is_current = missed.run_id in state.open_runs or any(
+        it.run_id == missed.run_id for it in settled
+    )
+    if missed.run_id and not is_current:
+        return False
+    last = before.last_deadline
+    is_new = last is None or not missed.at <= last <= at  # a later one: the clock was set back
+    watch = msgspec.structs.replace(
+        before, unmet=before.unmet[len(settled) :], last_deadline=missed.at if is_new else last
+    )
+    is_alert = is_new and bool(missed.run_id)
+    if is_alert:
+        wanted = kinds_of(job, state.notify_rule)
+        late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
+        scopes = {overlap_scope(job.spec.target, run.target) for run in late}
+        scopes |= {it.scope for it in settled if it.due == missed.due}
+        for scope in sorted(scopes or {""}):
+            watch = with_alert(watch, scope, "too_long", due=missed.due, wanted=wanted)
+        if "too_long" in wanted:
+            tell(state, job, _of_deadline(state, job, missed, at), at)
+    keep_watch(state, job.id, before, watch)
+    return is_alert
+
+
+def _of_deadline(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
+    run = state.run(missed.run_id)
+    if run is not None and run.job_id == job.id:
+        notice = _of_row(run, job, at, kind="too_long")
+    else:
+        notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
+    return msgspec.structs.replace(
+        notice,
+        nominal_time=missed.due,
+        must_end_by=missed.at,
+        detail=missed.detail[:_DETAIL_CHARACTERS],
+        more=missed.more,
+    )
 
 
 def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> None:

@@ -21,6 +21,7 @@ from croncord.state.alerts import (
     finish,
     keep_watch,
     post,
+    settle_deadline,
     tell_of_alarm,
     tell_of_unusual,
     unknown_channel,
@@ -176,6 +177,7 @@ def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
         watched = msgspec.structs.replace(watch, deadlines=watch.deadlines | passed)
         keep_watch(state, job.id, watch, with_trouble(job, run, watched))
         told.append(run.id)
+    told += [it.job_id for it in command.missed_deadlines if settle_deadline(state, it, command.at)]
     rows = [
         marked
         for found in command.unusual

@@ -51,6 +51,19 @@ class Deadline(Part, frozen=True, kw_only=True):
     """Why it will hardly be kept, before that time."""
 
 
+class MissedDeadline(Part, frozen=True, kw_only=True):
+    """A deadline that passed without a success. It also settles the job's earlier deadlines."""
+
+    job_id: str
+    due: Instant
+    at: Instant
+    run_id: str = ""
+    """The run of the job, or an upstream run, that is the cause. Empty: no alert is needed."""
+    detail: str = ""
+    more: int = 0
+    """How many earlier deadlines the alert covers."""
+
+
 class UnusualRun(Part, frozen=True, kw_only=True):
     """How a run is far from what is usual for its job."""
 
@@ -68,6 +81,7 @@ class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
     deadlines: Annotated[tuple[Deadline, ...], since(2)] = ()
     """Of runs that will hardly end, or did not end, in time."""
     unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
+    missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
 
 
 class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):

@@ -3,50 +3,16 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster
+from alert_cluster import AlertCluster
 
 from croncord.domain.lifecycle import RunState
-from croncord.domain.notification import Channel, Notify, NotifySettings
+from croncord.domain.notification import Notify
 from croncord.domain.notification_text import headline, text
-from croncord.notify.expecting import Expectations
-from croncord.notify.notifier import alarms
-from croncord.state.notify_commands import PutChannel, SetNotifySettings
-
-
-class Watched(Cluster):
-    """A cluster whose leader looks every minute for what is to be told."""
-
-    def __init__(self):
-        super().__init__()
-        channel = Channel(
-            name="ops", kind="webhook", shown="", updated_at=NOON, updated_by="user:ada"
-        )
-        self.do(PutChannel(at=self.now, channel=channel))
-        settings = NotifySettings(channels=("ops",))
-        self.do(SetNotifySettings(at=self.now, settings=settings))
-
-    def start(self, job):
-        run = self.trigger(job)
-        self.decide()
-        self.claim_all()
-        return self.state.open_runs[run.id]
-
-    def wait(self, minutes):
-        for _ in range(minutes):
-            self.now += timedelta(minutes=1)
-            command = alarms(self.state, self.now, Expectations(), term=self.term, by="node:n1")
-            if command is not None:
-                self.do(command)
-
-    def told(self):
-        """Return when what was told, in minutes after the beginning."""
-        notices = [it.notice for it in self.state.deliveries.values()]
-        return [((it.at - NOON) // timedelta(minutes=1), it.kind) for it in notices]
 
 
 def with_history(must_end_by, minutes=30):
     """Return a cluster with a job that took so long the last time."""
-    cluster = Watched()
+    cluster = AlertCluster()
     job = cluster.add_job("report", "@manual", must_end_by=must_end_by)
     run = cluster.start(job)
     cluster.now += timedelta(minutes=minutes)
@@ -70,11 +36,11 @@ def test_a_deadline_is_told_of_as_soon_as_it_can_hardly_be_kept_and_once_it_was_
     cluster, job = with_history(must_end_by)
     cluster.start(job)
     cluster.wait(150)
-    assert cluster.told() == told
+    assert cluster.timeline() == told
 
 
 def test_a_run_may_pass_its_deadline_and_take_too_long_at_one_look():
-    cluster = Watched()
+    cluster = AlertCluster()
     notify = Notify(too_long_seconds=600)
     job = cluster.add_job("report", "@manual", must_end_by="10m", notify=notify)
     cluster.start(job)
@@ -93,5 +59,5 @@ def test_the_notices_say_by_when_and_why():
     assert "The job usually takes 30 min; the deadline is in 19 min." in before
     assert "report missed its deadline of 2026" in after
     cluster.finish(cluster.state.open_runs[run.id], RunState.SUCCEEDED)
-    assert [kind for _, kind in cluster.told()] == ["too_long", "too_long", "recovery"]
-    assert len(cluster.state.watches) == 0
+    assert [kind for _, kind in cluster.timeline()] == ["too_long", "too_long", "recovery"]
+    assert cluster.state.watches[job.id].trouble == {}
