@@ -5,7 +5,7 @@ The port of the agreed state is in `croncord.state.port`, that of who signs peop
 thread.
 """
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Literal, Protocol
@@ -293,6 +293,10 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}
     """More variables, whose values are masked in the output."""
+    masked: tuple[str, ...] = ()
+    """More values to mask: the secrets in upstream outputs."""
+    private_environment: Mapping[str, str] = {}
+    """Variables that contain such values. Like `secrets`, they do not stay on the disk."""
     working_directory: str
     user: str
     timeout_seconds: int | None
@@ -313,8 +317,15 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     upstream_files: Path | None = None
     given_files: Path | None = None
     """What `Runner.fetch_files` and `fetch_given` gave; it becomes the run's own."""
+    upstream_runs: bytes = b""
+    """The content of the file `$CRONCORD_UPSTREAM_RUNS`; empty for no file."""
     not_before: float = 0.0
     """When the script starts, on the machine's monotonic clock; all else is made ready before."""
+
+    @property
+    def has_secrets(self) -> bool:
+        """Whether the shim has anything to mask."""
+        return bool(self.secrets or self.masked)
 
 
 Outcome = Literal[
@@ -344,12 +355,24 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     signalled_at: datetime | None = None
     survivors: tuple[int, ...] = ()
     messages: Messages = Messages()
+    unmasked_outputs: Mapping[str, str] = {}
+    """Plain text that must be encrypted before it leaves the node: `croncord.node.sealed_outputs`."""
     detail: str = ""
     log: LogInfo = LogInfo()
     """Its output as it was sealed; empty when the store refused it."""
     excerpt: str = ""
     """The last lines of it."""
     files: RunFiles = NO_FILES
+
+
+class UpstreamFiles(msgspec.Struct, frozen=True, kw_only=True):
+    """The downloaded artifacts of upstream runs."""
+
+    directory: Path
+    paths: Mapping[str, Mapping[str, str]]
+    """By run ID: the path of each artifact below `directory`, by its name."""
+    omitted: Mapping[str, str] = {}
+    """By run ID: which files that run left without storing them."""
 
 
 class Runner(Protocol):
@@ -361,11 +384,8 @@ class Runner(Protocol):
     async def launch(self, request: LaunchRequest) -> None:
         """Start it. A start that fails is told by `wait`, not raised. Same key twice: one start."""
 
-    async def fetch_files(self, key: LogKey, before: Iterable[Run]) -> Path:
-        """Return a new directory for that attempt, with the files that each run before it left.
-
-        They lie in a directory of that run's job. Raises CronCordError, OSError.
-        """
+    async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
+        """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
         """Do so with the files that its run was started with, each in a directory of its parameter."""

@@ -5,20 +5,32 @@ after another, then a list of them as JSON. All frames but the last are full, so
 can be worked out.
 """
 
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path, PurePosixPath
 from typing import Final, cast
 
 import msgspec
 
-from croncord.domain.run import Run, RunFiles
+from croncord.domain.run import LogInfo, Run, RunFiles
 from croncord.errors import Malformed, NotFound, StoreError
 from croncord.frames import END, HEADER_BYTES, PAYLOAD_BYTES_MAX, STDOUT, encode_frame
 from croncord.ports import LogChunk, LogKey, ScriptOutputs
 
 PART_BYTES_MAX: Final = 255
 """Of the name of a file or a directory, as most file systems have it."""
+SYMBOLIC_LINK: Final = "symbolic links are not stored"
+SPECIAL_FILE: Final = "not a regular file"
+_WITHOUT_CONTENT: Final = frozenset(
+    # The last three are how earlier releases describe a link, a FIFO and a socket.
+    {
+        SYMBOLIC_LINK,
+        SPECIAL_FILE,
+        "it is a link",
+        "it is no regular file",
+        "No such device or address",
+    }
+)
 
 
 class FullFrames:
@@ -42,13 +54,14 @@ class FullFrames:
         return rest + encode_frame(END, b"", 0)
 
 
-class KeptFile(msgspec.Struct, frozen=True, kw_only=True):
+class KeptFile(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An artifact of a run."""
 
     name: str
     """Path relative to `$CRONCORD_FILES`, with slashes between directories."""
     size: int
     sha256: str
+    executable: bool = False
 
 
 class LeftOutFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,13 +70,21 @@ class LeftOutFile(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     reason: str
 
+    @property
+    def had_content(self) -> bool:
+        """Whether data is missing without it, which is not so for a link or a socket."""
+        return self.reason not in _WITHOUT_CONTENT
+
 
 class Listing(msgspec.Struct, frozen=True, kw_only=True):
     """What a run left."""
 
     files: tuple[KeptFile, ...] = ()
     left_out: tuple[LeftOutFile, ...] = ()
-    """The first of those that were not kept."""
+    """The first of those that were not kept, starting with those that had content."""
+    modified_ns: dict[str, int] = {}
+    """The files' modification times, by name."""
+    empty_directories: tuple[str, ...] = ()
 
     def places(self) -> Iterator[tuple[KeptFile, int]]:
         """Yield each file with the position of its first byte."""
@@ -99,6 +120,8 @@ class StoredFiles:
         """Return what there is. Raises NotFound, Unreachable, StoreError."""
         if not (self._files.count or self._files.left_out):
             return Listing()
+        if self._files.stored == LogInfo():  # storing them failed
+            return Listing()
         async with aclosing(self._read(self._files.bytes)) as pieces:
             told = b"".join([piece async for piece in pieces])
         try:
@@ -131,16 +154,25 @@ class StoredFiles:
                 yield chunk.data[before:]
                 before = max(0, before - len(chunk.data))
 
-    async def save(self, directory: Path) -> None:
-        """Write all files below a directory. Raises OSError besides."""
-        listing = await self.listing()
+    async def save(self, directory: Path, listing: Listing, renamed: Mapping[str, str]) -> None:
+        """Write all files below a directory, and overwrite none. Also raises OSError."""
+        for name in listing.empty_directories:
+            place_below(directory, name).mkdir(parents=True, exist_ok=True)
         for file, at in listing.places():
-            place = place_below(directory, file.name)
+            place = place_below(directory, renamed.get(file.name, file.name))
             place.parent.mkdir(parents=True, exist_ok=True)
-            with place.open("wb") as target:
+            with place.open("xb") as target:
                 async with aclosing(self.contents(file, at)) as pieces:
                     async for piece in pieces:
                         target.write(piece)
+            if file.executable:
+                make_executable(place)
+
+
+def make_executable(file: Path) -> None:
+    """Let everyone who may read a file execute it."""
+    mode = file.stat().st_mode
+    file.chmod(mode | (mode & 0o444) >> 2)
 
 
 def name_of_directory(run: Run) -> str:

@@ -236,6 +236,7 @@ def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
         ("metrics", words.cell(told.get("metrics"))),
         ("annotations", words.cell(told.get("notices"))),
         ("outputs", words.cell(told.get("outputs"))),
+        ("rejected outputs", words.cell(told.get("rejected_outputs"))),
         ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
         ("stored on", words.cell(log.get("copies"))),
         ("kill", _kill_words(run.get("kill"), now)),

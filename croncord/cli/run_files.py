@@ -15,7 +15,7 @@ from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.wire import path_of
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.reasons import os_error_text
-from croncord.run_files import place_below
+from croncord.run_files import make_executable, place_below
 
 _QUIET_SECONDS: Final = 60
 
@@ -93,6 +93,8 @@ async def _download(client: Client, args: argparse.Namespace, file: dict[str, An
             raise Unreachable(
                 f"the download of {file['name']} is incomplete or corrupt", hint="Try again."
             )
+        if file.get("executable"):
+            make_executable(draft)
         draft.replace(place)
     except OSError as error:
         raise ConfigError(f"{place}: {os_error_text(error)}") from error

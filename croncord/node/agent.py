@@ -78,6 +78,7 @@ class Agent:
         self._clock = clock
         self._journal = journal
         self._offset = offset
+        self._vault = vault
         self._pressure = pressure
         self._told_pressure = ""
         self._results = ResultQueue(
@@ -94,8 +95,7 @@ class Agent:
             leader_now=self._leader_now,
             journal=journal,
             launch=self._launch,
-            fetch_files=runner.fetch_files,
-            fetch_given=runner.fetch_given,
+            runner=runner,
             vault=vault,
             ended_run=ended_run,
         )
@@ -427,7 +427,7 @@ class Agent:
         if run is not None and end.started_at is not None:
             # It waited for its instant; how far the clocks are apart is known to some milliseconds only.
             ahead = min(ahead, end.started_at - run.due_at)
-        return result_of(end, ahead=ahead)
+        return result_of(end, ahead=ahead, vault=self._vault)
 
     def _lost(self, key: LogKey, detail: str) -> RunResult:
         return unstarted(key, RunState.LOST, Reason.NODE_RESTARTED, self._leader_now(), detail)
@@ -474,9 +474,7 @@ class Agent:
             self._drop(key)
         try:
             await self._runner.forget(*keys)
-        except (
-            Conflict
-        ) as error:  # only after `_run_attempt` gave up on it: the next start adopts it
+        except Conflict as error:  # `_run_attempt` gave up on it, and the next start adopts it
             log.warning("cannot clean up the directories of finished runs: %s", error.message)
         await self._journal.forget(keys)
         self._news.set()

@@ -11,6 +11,7 @@ from types import MappingProxyType
 from croncord.frames import END, HEADER_BYTES, STDERR, STDOUT, SYSTEM, encode_frame, encode_gap
 from croncord.node.live_preview import Glimpses
 from croncord.node.mask import Mask
+from croncord.node.output_record import OutputRecorder
 from croncord.node.spawn import boottime
 from croncord.node.tail import Tail
 
@@ -32,8 +33,13 @@ class Capture:
         head_bytes: int,
         tail_bytes: int = 0,
         masks: Mapping[int, Mask] = MappingProxyType({}),
+        recorder: OutputRecorder | None = None,
     ) -> None:
-        """Take the open spool, how much is kept, and what takes secrets out of each stream."""
+        """Take the open spool, how much is kept, and what takes secrets out of each stream.
+
+        The `recorder` gets everything that the script prints, including what is not kept.
+        """
+        self.recorder = recorder
         self._masks = masks
         self._spool = spool
         self._room = self._head_bytes = head_bytes
@@ -53,6 +59,10 @@ class Capture:
         self._size = size
         self._room = room
         self._miss(missing)
+        if room and not missing:
+            self.recorder = None  # reading a long spool would delay the kill that is probably due
+        elif self.recorder is not None:
+            self.recorder.catch_up(self._spool, is_complete=not missing)
 
     @property
     def milliseconds(self) -> int:
@@ -66,10 +76,19 @@ class Capture:
 
     def take(self, stream: int, data: bytes) -> None:
         """Keep what was read from one of the script's pipes, without the secrets in it."""
+        if self.recorder is not None:
+            self.recorder.feed_raw(stream, data)
         mask = self._masks.get(stream)
         self._keep(stream, mask.feed(data) if mask else data)
 
+    def flush(self) -> None:
+        """Keep what the masks hold back. Call this when the script has ended."""
+        for stream, mask in self._masks.items():
+            self._keep(stream, mask.end())
+
     def _keep(self, stream: int, data: bytes) -> None:
+        if self.recorder is not None:
+            self.recorder.feed_masked(stream, data)
         head, rest = data[: self._room], data[self._room :]
         if head:
             if self._fill_gap() and self._write(stream, head):
@@ -91,8 +110,7 @@ class Capture:
 
     def end(self, result: bytes) -> None:
         """Write what is held back or missing, the tail, then the end frame."""
-        for stream, mask in self._masks.items():
-            self._keep(stream, mask.end())
+        self.flush()
         for frame in self._tail_frames():
             if not self._fill_gap() or not self._append(frame):
                 self._miss(len(frame) - HEADER_BYTES)

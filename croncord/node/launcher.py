@@ -40,7 +40,7 @@ _USAGE_STATUS = 2
 _GROUPS_MAX = 256
 _SHIM: Final = (
     *("capture", "cgroup", "constraints", "control", "kill", "launch", "live_preview"),
-    *("mask", "rundir", "shim", "spawn", "tail", "takeover", "usage"),
+    *("mask", "output_record", "rundir", "shim", "spawn", "tail", "takeover", "usage"),
 )
 
 
@@ -204,7 +204,7 @@ def _shim_code(directory: Path | None) -> IO[bytes]:
 
 
 def _write_archive(file: IO[bytes]) -> None:
-    names = ["croncord", "croncord.frames", "croncord.node"]
+    names = ["croncord", "croncord.frames", "croncord.output_lines", "croncord.node"]
     names += [f"croncord.node.{name}" for name in _SHIM]
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("__main__.py", "from croncord.node.takeover import main\nmain()\n")

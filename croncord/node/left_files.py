@@ -8,7 +8,6 @@ another user's run only that user's own files are taken.
 """
 
 import asyncio
-import errno
 import hashlib
 import json
 import os
@@ -27,7 +26,15 @@ from croncord.node import rundir
 from croncord.node.kill import boot_id
 from croncord.ports import LogKey, OutputBehind, ScriptOutputs
 from croncord.reasons import os_error_text
-from croncord.run_files import PART_BYTES_MAX, FullFrames, KeptFile, LeftOutFile, Listing
+from croncord.run_files import (
+    PART_BYTES_MAX,
+    SPECIAL_FILE,
+    SYMBOLIC_LINK,
+    FullFrames,
+    KeptFile,
+    LeftOutFile,
+    Listing,
+)
 
 COUNT_MAX: Final = 1000
 """So many files are kept of a run."""
@@ -52,6 +59,7 @@ async def keep_files(
     """
     if not _left_something(order.get("files")):  # a daemon of an earlier release gave no directory
         return NO_FILES, ""
+    packed = None
     try:
         packed = rundir.read_json(str(directory), rundir.PACKED)
         if packed is None:
@@ -65,7 +73,8 @@ async def keep_files(
         stored = await _store(logs, key, directory / rundir.CONTENTS, started_at)
     except (CronCordError, OSError) as error:
         reason = error.message if isinstance(error, CronCordError) else os_error_text(error)
-        return NO_FILES, f"could not store the run's artifacts: {reason}"
+        lost = max(1, packed["count"] + packed["left_out"]) if packed else 1
+        return RunFiles(left_out=lost), f"could not store the run's artifacts: {reason}"
     files = RunFiles(
         count=packed["count"], bytes=packed["bytes"], left_out=packed["left_out"], stored=stored
     )
@@ -116,23 +125,28 @@ class _Entry(NamedTuple):
     """Descriptor of the directory it lies in."""
     entry: str
     problem: str = ""
+    is_empty_directory: bool = False
 
 
 def _entries(parent: int, before: str = "", depth: int = 1) -> Iterator[_Entry]:
-    """Yield everything but directories, in the order of names."""
+    """Yield everything but directories that have entries, in the order of names."""
     for entry in sorted(os.listdir(parent)):
         # What is no UTF-8 has to be written down all the same: `\xe4` for a byte of Latin-1.
         name = before + os.fsencode(entry).decode(errors="backslashreplace")
         try:
-            if not stat.S_ISDIR(os.stat(entry, dir_fd=parent, follow_symlinks=False).st_mode):
-                yield _Entry(name, parent, entry)
+            mode = os.stat(entry, dir_fd=parent, follow_symlinks=False).st_mode
+            if not stat.S_ISDIR(mode):
+                special = SYMBOLIC_LINK if stat.S_ISLNK(mode) else SPECIAL_FILE
+                yield _Entry(name, parent, entry, "" if stat.S_ISREG(mode) else special)
                 continue
             directory = os.open(entry, _OPEN | os.O_DIRECTORY, dir_fd=parent)
         except OSError as error:
             yield _Entry(name, parent, entry, os_error_text(error))
             continue
         try:
-            if depth < DEPTH_MAX:
+            if not os.listdir(directory):  # noqa: PTH208  a descriptor
+                yield _Entry(name, parent, entry, is_empty_directory=True)
+            elif depth < DEPTH_MAX:
                 yield from _entries(directory, f"{name}/", depth + 1)
             else:
                 yield _Entry(name, parent, entry, f"nested more than {DEPTH_MAX} directories deep")
@@ -154,6 +168,8 @@ class _Packer:
         self._frames = FullFrames()
         self._names: set[str] = set()
         self.files: list[KeptFile] = []
+        self.modified_ns: dict[str, int] = {}
+        self.empty_directories: list[str] = []
         self.bytes = 0
 
     def add(self, found: _Entry) -> None:
@@ -165,28 +181,32 @@ class _Packer:
             raise _LeftOut(f"the name is longer than {NAME_BYTES_MAX} bytes")
         if found.name in self._names:
             raise _LeftOut("another artifact has the same name")
+        if found.is_empty_directory:
+            if len(self.empty_directories) < COUNT_MAX:
+                self.empty_directories.append(found.name)
+            return
         if len(self.files) == COUNT_MAX:
             raise _LeftOut(f"exceeds the limit of {COUNT_MAX} artifacts per run")
         try:
             source = os.open(found.entry, _OPEN, dir_fd=found.parent)
         except OSError as error:
-            # The kernel's words for a link that is not followed tell of too many of them.
-            is_link = error.errno == errno.ELOOP
-            raise _LeftOut(
-                "symbolic links are not stored" if is_link else os_error_text(error)
-            ) from error
+            raise _LeftOut(os_error_text(error)) from error
         try:
-            size, sha256 = self._copy(source)
+            about = os.fstat(source)
+            size, sha256 = self._copy(source, about)
         finally:
             os.close(source)
         self._names.add(found.name)
-        self.files.append(KeptFile(name=found.name, size=size, sha256=sha256))
+        executable = bool(about.st_mode & stat.S_IXUSR)
+        self.files.append(
+            KeptFile(name=found.name, size=size, sha256=sha256, executable=executable)
+        )
+        self.modified_ns[found.name] = about.st_mtime_ns
         self.bytes += size
 
-    def _copy(self, source: int) -> tuple[int, str]:
-        about = os.fstat(source)
+    def _copy(self, source: int, about: os.stat_result) -> tuple[int, str]:
         if not stat.S_ISREG(about.st_mode):
-            raise _LeftOut("not a regular file")
+            raise _LeftOut(SPECIAL_FILE)
         if self._uid not in (None, about.st_uid):
             raise _LeftOut("owned by another user")
         if self.bytes + about.st_size > self._bytes_max:
@@ -212,7 +232,8 @@ class _Packer:
 
 def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
     """Copy the files into the run's directory; returns what is known of them. Raises OSError."""
-    left_out: list[LeftOutFile] = []
+    with_content: list[LeftOutFile] = []
+    without_content: list[LeftOutFile] = []
     count = 0
     top = os.open(order["files"], _OPEN | os.O_DIRECTORY)
     try:
@@ -224,9 +245,17 @@ def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
                     packer.add(found)
                 except _LeftOut as reason:
                     count += 1
-                    if len(left_out) < NAMED_MAX:
-                        left_out.append(LeftOutFile(name=found.name, reason=str(reason)))
-            listing = Listing(files=tuple(packer.files), left_out=tuple(left_out))
+                    file = LeftOutFile(name=found.name, reason=str(reason))
+                    named = with_content if file.had_content else without_content
+                    if len(named) < NAMED_MAX:
+                        named.append(file)
+            left_out = [*with_content, *without_content][:NAMED_MAX]
+            listing = Listing(
+                files=tuple(packer.files),
+                left_out=tuple(left_out),
+                modified_ns=packer.modified_ns,
+                empty_directories=tuple(packer.empty_directories),
+            )
             packer.write(msgspec.json.encode(listing))
             packer.end()
             target.flush()

@@ -1,7 +1,8 @@
 """Takes secrets out of output as it is written down: `***` stands for each.
 
-Literal values only: what a script encodes (Base64, a hash, a part) is not recognised. Of a value with
-several lines each longer line is masked by itself too. Imported by the shim: standard library only.
+It finds the literal value, and the forms in which a shell prints it: unquoted, or traced by `set -x`.
+It does not find what a script encodes (Base64, a hash, a part). Each longer line of a multi-line value
+is also masked by itself. Imported by the shim: standard library only.
 """
 
 import re
@@ -13,6 +14,7 @@ CHARACTERS_MIN: Final = 4
 """A shorter value would be found everywhere."""
 _LINE_BYTES_MIN: Final = 8
 _LOOK_BYTES: Final = 16
+_QUOTED_BY_BASH: Final = re.compile(rb"""['"\\|&;()<>!{}*\[?\]^$`]|^[#~]|[=:]~""")
 
 
 class Mask:
@@ -52,6 +54,11 @@ class Mask:
         held, self._held = self._held, b""
         return held if self._pattern is None else self._pattern.sub(STARS, held)
 
+    def find(self, text: str) -> list[str]:
+        """Return the secrets that occur in a text, in the form in which they occur."""
+        found = self._pattern.findall(text.encode()) if self._pattern else []
+        return [form.decode(errors="replace") for form in found]
+
     def _open_at(self, data: bytes, start: int) -> int:
         """Return from where on the data may be the beginning of a secret; its end if nowhere."""
         assert self._beginning is not None
@@ -71,4 +78,18 @@ class Mask:
 def _forms(value: str) -> list[bytes]:
     whole = value.encode(errors="surrogateescape")
     lines = [line.strip() for line in whole.splitlines()]
-    return [whole, *(line for line in lines if len(lines) > 1 and len(line) >= _LINE_BYTES_MIN)]
+    long_lines = [line for line in lines if len(lines) > 1 and len(line) >= _LINE_BYTES_MIN]
+    words = whole.split()
+    printed = [whole, whole.strip(), b" ".join(words), *long_lines]
+    traced = [_escaped(form) for form in printed]
+    traced.append(b" ".join(map(_traced_word, words)) if len(words) > 1 else whole)
+    return [whole, *(form for form in (*printed, *traced) if len(form) >= CHARACTERS_MIN)]
+
+
+def _escaped(text: bytes) -> bytes:
+    """Return a text as it appears between single quotes in a trace of bash."""
+    return text.replace(b"'", b"'\\''")
+
+
+def _traced_word(word: bytes) -> bytes:
+    return b"'%b'" % _escaped(word) if _QUOTED_BY_BASH.search(word) else word

@@ -6,7 +6,7 @@ be missing), `user`, `uid`, `gid`, `groups` (null: no change), `timeout_seconds`
 `kill_grace_seconds`, `log_bytes`, `on_limit`, `memory_bytes`, `processes`, `open_files` (null: no
 limit), `umask`, `nice`, `ionice`, `cpu_percent` (null: no limit), `not_before` (seconds on the
 machine's monotonic clock), `files` (the directory whose files are kept, null for none),
-`files_bytes` (so much of them), `group` (null: none; else the directories of its control group, see
+`files_bytes` (so much of them), `has_secrets`, `group` (null: none; else the directories of its control group, see
 `croncord.node.cgroup`).
 """
 
@@ -172,6 +172,7 @@ def draw_up(
         "not_before": request.not_before,
         "files": files.get("CRONCORD_FILES"),
         "files_bytes": request.files_bytes,
+        "has_secrets": request.has_secrets,
         "group": groups.places(name, _roles(request)),
     }
     return Draft(directory, order, request, account, prepared.content, homes)
@@ -209,6 +210,9 @@ def _write_directory(draft: Draft) -> None:
     _write(f"{here}/{rundir.ORDER}", json.dumps(draft.order).encode(), 0o600)
     if request.secrets:
         _write(f"{here}/{rundir.SECRETS}", json.dumps(dict(request.secrets)).encode(), 0o600)
+    if request.masked:
+        masked = {"values": request.masked, "variables": dict(request.private_environment)}
+        _write(f"{here}/{rundir.MASKED}", json.dumps(masked).encode(), 0o600)
     if draft.homes.script:  # the bytes that ran stay here too
         _write(f"{here}/{rundir.SCRIPT}", draft.script, 0o500)
     else:
@@ -236,7 +240,8 @@ def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: i
         _write(draft / rundir.ORDER, json.dumps(order).encode(), 0o600)
         rundir.take(str(draft), {})
         draft.rename(directory)
-    (directory / rundir.SECRETS).unlink(missing_ok=True)
+    for name in (rundir.SECRETS, rundir.MASKED):
+        (directory / name).unlink(missing_ok=True)
     text = json.dumps(result).encode()
     _write(directory / rundir.SPOOL, encode_frame(END, text, 0), 0o600)
     _write(directory / rundir.RESULT, text, 0o600)
@@ -341,6 +346,8 @@ def _named_files(request: LaunchRequest) -> dict[str, str]:
     told = {"CRONCORD_FILES": rundir.FILES}
     if request.upstream_files:
         told["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
+    if request.upstream_runs:
+        told["CRONCORD_UPSTREAM_RUNS"] = rundir.UPSTREAM_RUNS
     if request.given_files:
         for file in request.given_files.glob("*/*"):
             told[file.parent.name] = f"{rundir.GIVEN}/{file.parent.name}/{file.name}"
@@ -351,6 +358,10 @@ def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
     if request.files_bytes is None:
         return
     os.mkdir(f"{here}/{rundir.FILES}", 0o700)
+    if request.upstream_runs:
+        _write(runs := f"{here}/{rundir.UPSTREAM_RUNS}", request.upstream_runs, 0o400)
+        if account.is_other:
+            os.chown(runs, account.uid, account.gid)
     found = {rundir.UPSTREAM: request.upstream_files, rundir.GIVEN: request.given_files}
     for name, source in found.items():
         if source:

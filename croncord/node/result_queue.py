@@ -6,11 +6,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
+import msgspec
+
 from croncord.clock import Clock
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
-from croncord.ports import LogKey, ProcessEnd
-from croncord.state.commands import FinishRuns, RunResult
+from croncord.node.sealed_outputs import sealed_messages
+from croncord.ports import LogKey, ProcessEnd, Vault
+from croncord.state.commands import COMMAND_BYTES_MAX, FinishRuns, RunResult
 from croncord.state.port import AgreedState
 
 DETAIL_CHARACTERS: Final = 1000
@@ -27,7 +30,7 @@ _STATES: Final = {
 }
 
 
-def result_of(end: ProcessEnd, *, ahead: timedelta) -> RunResult:
+def result_of(end: ProcessEnd, *, ahead: timedelta, vault: Vault | None = None) -> RunResult:
     """Return the result of a process that ended.
 
     `ahead` is how much this node's clock is ahead of the leader's: rows tell the leader's time.
@@ -52,7 +55,7 @@ def result_of(end: ProcessEnd, *, ahead: timedelta) -> RunResult:
         detail=end.detail[:DETAIL_CHARACTERS],
         signalled_at=None if end.signalled_at is None else end.signalled_at - ahead,
         survivors=end.survivors,
-        messages=end.messages,
+        messages=sealed_messages(end, vault),
         files=end.files,
     )
 
@@ -112,11 +115,11 @@ class ResultQueue:
         pause_seconds = FIRST_PAUSE_SECONDS
         while True:
             await self._arrived.wait()
-            batch = tuple(self._results[:BATCH])
-            command = FinishRuns(
-                at=self._leader_now(), by=f"node:{self._name}", node=self._name, results=batch
-            )
             try:
+                batch = await self._supported(self._next_batch())
+                command = FinishRuns(
+                    at=self._leader_now(), by=f"node:{self._name}", node=self._name, results=batch
+                )
                 outcome = await self._replica.propose(command)
             except CronCordError as error:
                 # Kept, and said again: the state machine ignores what it knows already.
@@ -133,3 +136,29 @@ class ResultQueue:
             del self._results[: len(batch)]
             if not self._results:
                 self._arrived.clear()
+
+    def _next_batch(self) -> tuple[RunResult, ...]:
+        """Return as many results as fit into one command; outputs can make them large."""
+        size = 0
+        for count, result in enumerate(self._results[:BATCH]):
+            size += len(msgspec.msgpack.encode(result))
+            if count and size > COMMAND_BYTES_MAX // 2:
+                return tuple(self._results[:count])
+        return tuple(self._results[:BATCH])
+
+    async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
+        """Remove what the cluster's feature level does not support. Raises CronCordError."""
+        if self._replica.state.level < 4 and any(map(_needs_level_4, batch)):
+            await self._replica.barrier()  # after a restart, this node may not know the level yet
+        return batch if self._replica.state.level >= 4 else tuple(map(_below_level_4, batch))
+
+
+def _needs_level_4(result: RunResult) -> bool:
+    return bool(result.messages.sealed_outputs or result.messages.rejected_outputs)
+
+
+def _below_level_4(result: RunResult) -> RunResult:
+    if not _needs_level_4(result):
+        return result
+    messages = msgspec.structs.replace(result.messages, sealed_outputs={}, rejected_outputs={})
+    return msgspec.structs.replace(result, messages=messages)

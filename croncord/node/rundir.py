@@ -3,14 +3,17 @@
     order     daemon  JSON: what to start and how
     script    daemon  the bytes that run
     secrets   daemon  JSON: secret variables; gone as soon as the shim has read them
+    masked    daemon  JSON: secrets that are only masked, and variables that contain them; gone likewise
     meta      shim    JSON: the shim's pid, its start tick, the boot id; see `take`
     control   shim    Unix socket: the daemon listens for news and asks for a kill
     main      shim    JSON: pid, start tick and start time of the script's first process
     spool     shim    frames of output, the last one an end frame
     result    shim    JSON, equal to the payload of the end frame; its room is reserved at the start
+    outputs   shim    JSON, written before the result if needed: see `croncord.node.output_record`
     trouble   shim    what the shim itself had to complain about, normally empty
     files     script  what it leaves here is kept; elsewhere when its user cannot come here
     upstream  daemon  what the run before this one left, beside `files`
+    upstream.json  daemon  the upstream runs, for the script; beside `files`
     given     daemon  files that the run was started with, each in a directory of its parameter
     contents  daemon  the files that the script left, packed
     packed    daemon  JSON: how many they are; written when `contents` is whole
@@ -36,14 +39,17 @@ class StartRefused(Exception):
 ORDER: Final = "order"
 SCRIPT: Final = "script"
 SECRETS: Final = "secrets"
+MASKED: Final = "masked"
 META: Final = "meta"
 CONTROL: Final = "control"
 MAIN: Final = "main"
 SPOOL: Final = "spool"
 RESULT: Final = "result"
+OUTPUTS: Final = "outputs"
 TROUBLE: Final = "trouble"
 FILES: Final = "files"
 UPSTREAM: Final = "upstream"
+UPSTREAM_RUNS: Final = "upstream.json"
 GIVEN: Final = "given"
 CONTENTS: Final = "contents"
 PACKED: Final = "packed"
@@ -83,9 +89,14 @@ def read_json(directory: str, name: str) -> dict[str, Any] | None:
     return found if isinstance(found, dict) else None
 
 
-def take_secrets(directory: str) -> dict[str, str]:
-    """Return the secret variables and remove them from the disk; nothing when there are none."""
-    path = os.path.join(directory, SECRETS)
+def take_secrets(directory: str) -> tuple[dict[str, str], list[str]]:
+    """Return the secret variables and all values to mask, and remove them from the disk."""
+    secrets, masked = _take_json(directory, SECRETS), _take_json(directory, MASKED)
+    return masked.get("variables", {}) | secrets, [*secrets.values(), *masked.get("values", ())]
+
+
+def _take_json(directory: str, name: str) -> dict[str, Any]:
+    path = os.path.join(directory, name)
     try:
         with open(path, "rb") as file:
             os.unlink(path)

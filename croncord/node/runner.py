@@ -7,16 +7,17 @@ back finds its attempts there. See `croncord.node.rundir` for what lies in one.
 import asyncio
 import contextlib
 import logging
+import shutil
 import sys
-from collections.abc import Coroutine, Iterable
+from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from croncord.clock import Clock
 from croncord.domain.run import Run, milliseconds
-from croncord.errors import Conflict, NotFound
-from croncord.node import order, rundir
+from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.node import order, rundir, upstream_files
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.crowd import Crowd
 from croncord.node.forker import Meta
@@ -25,8 +26,8 @@ from croncord.node.orphaned_attempt import plain_result
 from croncord.node.pace import Pace
 from croncord.node.rundir import StartRefused
 from croncord.node.supervision import Supervision, process_end
-from croncord.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs
-from croncord.run_files import StoredFiles, name_of_directory
+from croncord.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
+from croncord.run_files import StoredFiles
 
 log = logging.getLogger(__name__)
 
@@ -123,17 +124,14 @@ class ProcessRunner:
             attempt = self._admit(supervision, launched, story)
         await attempt.launched.wait()
 
-    async def fetch_files(self, key: LogKey, before: Iterable[Run]) -> Path:
-        """Return a new directory for that attempt, with the files of each run before it.
-
-        They lie in a directory of that run's job, see `name_of_directory`. Raises CronCordError, OSError.
-        """
+    async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
+        """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
         place = order.new_files_directory(self._runs, key, rundir.UPSTREAM)
-        for run in before:
-            attempt = LogKey(run.id, run.attempt)
-            stored = StoredFiles(self._logs, attempt, run.files, run.replicas)
-            await stored.save(place / name_of_directory(run))
-        return place
+        try:
+            return await upstream_files.download(self._logs, before, place)
+        except (CronCordError, OSError):
+            await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
+            raise
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
         """Return a new directory for that attempt, with the files that its run was started with.
@@ -143,7 +141,8 @@ class ProcessRunner:
         place = order.new_files_directory(self._runs, key, rundir.GIVEN)
         if (given := run.given) is not None:
             kept = LogKey(given.run, 0)
-            await StoredFiles(self._logs, kept, given.files, given.replicas).save(place)
+            stored = StoredFiles(self._logs, kept, given.files, given.replicas)
+            await stored.save(place, await stored.listing(), {})
         return place
 
     async def wait(self, key: LogKey) -> ProcessEnd:
@@ -242,7 +241,7 @@ class ProcessRunner:
         """Write its directory and ask for its shim, without a way through the loop in between."""
         draft = order.draw_up(self._runs, request, now_ms, self._groups)
         cgroup = order.cgroup_path(request, draft.order)
-        plan = plan_of(draft.order, has_secrets=bool(request.secrets))
+        plan = plan_of(draft.order, has_secrets=request.has_secrets)
         with self._forker.ask_ahead(draft.directory, cgroup, plan) as early:
             try:
                 order.write(draft)

@@ -5,7 +5,7 @@
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from croncord.clock import Clock
 from croncord.domain.run import LogInfo, Run
 from croncord.errors import Conflict, NotFound
 from croncord.frames import END, STDOUT, encode_frame
-from croncord.ports import LaunchRequest, LogKey, Outcome, ProcessEnd, ScriptOutputs
+from croncord.ports import LaunchRequest, LogKey, Outcome, ProcessEnd, ScriptOutputs, UpstreamFiles
 
 
 class Play(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +130,7 @@ class ScriptedRunner:
         await self._machine.clock.sleep(request.not_before - self._machine.clock.monotonic())
         self._machine.start(request)
 
-    async def fetch_files(self, key: LogKey, before: Iterable[Run]) -> Path:
+    async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
         """Refuse: scripts that are played leave no files."""
         names = ", ".join(run.job for run in before)
         raise NotFound(f"no node has the artifacts of {names} for run {key.run_id}")

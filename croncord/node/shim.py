@@ -26,6 +26,7 @@ from croncord.node.control import Control, PollLoop, listen_at
 from croncord.node.kill import Ending, Process, boot_id, find_processes, look, marks_of
 from croncord.node.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.mask import Mask
+from croncord.node.output_record import OutputRecorder
 from croncord.node.spawn import WAIT_SECONDS_MAX, boottime
 from croncord.node.usage import Gauge, cpu_seconds
 
@@ -124,14 +125,14 @@ class Shim:
 
     def __init__(self, order: dict[str, Any], files: Files, *, is_inside: bool) -> None:
         self._order = order
-        secrets = rundir.take_secrets(".")
-        order["environment"] |= secrets
+        variables, secrets = rundir.take_secrets(".")
+        order["environment"] |= variables
         self._marks = marks_of(order["run_id"], order["attempt"])
         self._result = files.result
         tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
-        masks = {stream: Mask(secrets.values()) for stream in (STDOUT, STDERR)}
+        masks = {stream: Mask(secrets) for stream in (STDOUT, STDERR)}
         head_bytes = order["log_bytes"] - tail_bytes
-        self._capture = Capture(files.spool, head_bytes, tail_bytes, masks)
+        self._capture = Capture(files.spool, head_bytes, tail_bytes, masks, OutputRecorder(secrets))
         self._loop = PollLoop()
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)
@@ -400,6 +401,7 @@ class Shim:
 
     def _write_result(self) -> None:
         self._note_leftovers()
+        self._capture.flush()
         survivors = list(self._ending.survivors) if self._ending else []
         if len(survivors) > _NAMED_SURVIVORS:
             self._notes.append(f"{len(survivors)} processes could not be killed")
@@ -423,12 +425,26 @@ class Shim:
             result["exit_code"] = os.WEXITSTATUS(self._status)
         elif self._status is not None:
             result["signal"] = os.WTERMSIG(self._status)
+        if not self._record_outputs():
+            result["outputs_lost"] = True
         text = json.dumps(result).encode()
         os.pwrite(self._result, text, 0)
         os.ftruncate(self._result, len(text))
         self._capture.end(text)
         if self._group is not None:
             self._group.remove()
+
+    def _record_outputs(self) -> bool:
+        """Write the outputs if the log does not have them unchanged; returns False if that fails."""
+        recorder, is_log_complete = self._capture.recorder, not self._capture.dropped_bytes
+        record = recorder.record(is_log_complete=is_log_complete) if recorder else None
+        if record is None:
+            return True
+        try:
+            rundir.write_json(".", rundir.OUTPUTS, record)
+        except OSError:
+            return False
+        return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk cuts it short
 
     def _processor_seconds(self) -> float:
         """Return what the tree used: by its group, or as far as its processes were collected."""

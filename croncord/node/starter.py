@@ -4,11 +4,8 @@ A run is due when its instant has come both by the leader's time and by this mac
 that asks for the date at midnight must not read that of the day before.
 """
 
-import shutil
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from pathlib import Path
+from collections.abc import Awaitable, Callable
+from datetime import datetime
 from typing import Final
 
 import msgspec
@@ -16,75 +13,16 @@ import msgspec
 from croncord.clock import Clock
 from croncord.domain import start_window
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import PARAMETER_SEAL, Run
-from croncord.errors import CronCordError, NotFound, StoreError
+from croncord.domain.model import Job
+from croncord.domain.run import Run
+from croncord.errors import CronCordError, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
+from croncord.node.inputs import Inputs, InputSource, NotStarted, attempt_environment
 from croncord.node.pace import Pace
 from croncord.node.result_queue import unstarted
-from croncord.ports import LaunchRequest, LogKey, Vault
+from croncord.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import RunResult
 from croncord.state.port import AgreedState
-from croncord.state.state import ClusterState
-
-
-def attempt_environment(
-    run: Run, job: Job, node: str, upstream: Iterable[Run] = ()
-) -> dict[str, str]:
-    """Return the job's variables, those of this run only, and what CronCord tells.
-
-    `upstream` are the runs after whose end this one runs; what they printed as `::output key=value`
-    is `CRONCORD_OUTPUT_key` here. Of one key the last of them counts.
-    """
-    outputs = {name: value for each in upstream for name, value in each.messages.outputs.items()}
-    nominal_time = run.nominal_time.astimezone(UTC).replace(tzinfo=None)
-    return {
-        **job.spec.environment,
-        **dict.fromkeys((parameter.name for parameter in job.spec.parameters), ""),
-        **run.environment,
-        **{f"CRONCORD_OUTPUT_{name}": value for name, value in outputs.items()},
-        "CRONCORD_JOB": run.job,
-        "CRONCORD_JOB_ID": run.job_id,
-        "CRONCORD_RUN_ID": run.id,
-        "CRONCORD_NOMINAL_TIME": nominal_time.isoformat(timespec="milliseconds") + "Z",
-        "CRONCORD_ATTEMPT": str(run.attempt),
-        "CRONCORD_TRIGGER": run.trigger.value,
-        "CRONCORD_NODE": node,
-        "CRONCORD_FENCE": str(run.fence),
-        "CRONCORD_SHARD_INDEX": str(run.shard_index),
-        "CRONCORD_SHARD_COUNT": str(run.shard_count),
-    }
-
-
-def job_secrets(state: ClusterState, spec: JobSpec, vault: Vault | None) -> dict[str, str]:
-    """Return the values of a job's secrets by name.
-
-    Raises NotFound when one is not there, or not for this job, any more; StoreError when it cannot be
-    read here.
-    """
-    found: dict[str, str] = {}
-    for name in spec.secrets:
-        secret = state.secrets.get(name)
-        if secret is None or vault is None or not secret.is_for(spec.tags):
-            raise NotFound(
-                f"the secret {name} no longer exists or is no longer available to this job"
-            )
-        found[name] = vault.open(name, secret.sealed)
-    return found
-
-
-def given_secrets(run: Run, vault: Vault | None) -> dict[str, str]:
-    """Return the values of a run's secret parameters. Raises StoreError when one cannot be read here."""
-    found: dict[str, str] = {}
-    for given in run.secrets:
-        try:
-            assert vault is not None, "nothing was sealed without one"
-            found[given.name] = vault.open(PARAMETER_SEAL + given.name, given.sealed)
-        except StoreError as error:
-            message = f"cannot decrypt the secret parameter {given.name}: it was encrypted with a cluster secret other than this node's"
-            raise StoreError(message, hint="Start the job again and re-enter the value.") from error
-    return found
-
 
 LATE_SECONDS: Final = 5.0
 """Who is so late with a start, because the machine slept or restarted, asks the cluster first."""
@@ -97,27 +35,12 @@ GIVEN_EARLY_SECONDS: Final = 1.5
 SET_BACK_SECONDS: Final = 10.0
 """Runs are claimed two seconds ahead. More to wait than this means that a clock was set back."""
 
-FETCH_SECONDS: Final = 30.0
-"""How long a run waits for the files of the run before it, when nobody who has them answers."""
-
 _LOOK_SECONDS = 1.0
 _RETRY_SECONDS = 0.5
 
 
 class AssignmentRevoked(Exception):
     """The run is no longer this node's to start."""
-
-
-class _NotStarted(Exception):
-    """The script cannot be started; says why."""
-
-
-@dataclass
-class _FoundFiles:
-    """Directories of files that a script finds."""
-
-    upstream: Path | None = None
-    given: Path | None = None
 
 
 class Starter:
@@ -132,8 +55,7 @@ class Starter:
         leader_now: Callable[[], datetime],
         journal: AgentJournal,
         launch: Callable[[LaunchRequest], Awaitable[None]],
-        fetch_files: Callable[[LogKey, Iterable[Run]], Awaitable[Path]],
-        fetch_given: Callable[[LogKey, Run], Awaitable[Path]],
+        runner: Runner,
         vault: Vault | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
     ) -> None:
@@ -147,10 +69,14 @@ class Starter:
         self._leader_now = leader_now
         self._journal = journal
         self._launch = launch
-        self._fetch_files = fetch_files
-        self._fetch_given = fetch_given
-        self._vault = vault
-        self._ended_run = ended_run
+        self._inputs = InputSource(
+            replica=replica,
+            runner=runner,
+            clock=clock,
+            vault=vault,
+            ended_run=ended_run,
+            is_killed=lambda key: self._current(key).kill is not None,
+        )
         self._pace = Pace()
 
     def starts_at_once(self, run: Run | None) -> bool:
@@ -163,7 +89,7 @@ class Starter:
         """Return None when it is launched, else how it ended without a start. Raises AssignmentRevoked."""
         try:
             return await self._start(key)
-        except _NotStarted as outcome:
+        except NotStarted as outcome:
             return self._ended(key, RunState.FAILED, Reason.START_FAILED, str(outcome))
 
     async def _start(self, key: LogKey) -> RunResult | None:
@@ -171,29 +97,22 @@ class Starter:
         run = await self._wait_until_due(key)
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
-            raise _NotStarted("the job definition no longer exists")
+            raise NotStarted("the job definition no longer exists")
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
             detail = (
                 "the node accepted the run but did not start it by the latest allowed start time "
                 "(see misfire.window_seconds)"
             )
             return self._ended(key, RunState.LOST, Reason.NODE_RESTARTED, detail)
-        before = (self._row(run_id) for run_id in run.joined or (run.upstream,) if run_id)
-        upstream = [each for each in before if each is not None]
-        files = _FoundFiles()
+        inputs = Inputs()
         try:
-            files.upstream = await self._files_before(key, upstream)
-            if run.given is not None:
-                told = "the run's input files"
-                files.given = await self._fetched(key, lambda: self._fetch_given(key, run), told)
-            return await self._start_with(key, job, upstream, files)
+            if run.kill is None:
+                await self._inputs.gather(run, job.spec, inputs)
+            return await self._start_with(key, job, inputs)
         finally:
-            for place in filter(None, (files.upstream, files.given)):
-                shutil.rmtree(place, ignore_errors=True)  # still there when it was not launched
+            inputs.discard()
 
-    async def _start_with(
-        self, key: LogKey, job: Job, upstream: Sequence[Run], files: "_FoundFiles"
-    ) -> RunResult | None:
+    async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
         run = self._current(key)
         note = self._journal.note(key)
         needs_no_note = note is Note.STARTING or (note is None and was_claimed_along(run))
@@ -201,51 +120,18 @@ class Starter:
             try:
                 await self._journal.write(Note.STARTING, [key])
             except StoreError as error:
-                raise _NotStarted(error.message) from error
+                raise NotStarted(error.message) from error
             run = self._current(key)
         if run.kill is not None:
             detail = "the run was killed before the script started"
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
-        try:
-            secrets = job_secrets(self._replica.state, job.spec, self._vault)
-            secrets |= given_secrets(run, self._vault)
-        except (NotFound, StoreError) as error:
-            raise _NotStarted(f"{error.message}. {error.hint}".strip()) from error
         request = msgspec.structs.replace(
-            _request(run, job, self._name, upstream),
-            secrets=secrets,
+            _request(run, job, self._name, inputs),
+            secrets=self._inputs.secrets(run, job.spec),
             files_bytes=job.spec.limits.files_bytes if self._replica.state.level >= 2 else None,
-            upstream_files=files.upstream,
-            given_files=files.given,
             not_before=self._instant_of(run),
         )
         await self._launch(request)
-        return None
-
-    def _row(self, run_id: str) -> Run | None:
-        return self._replica.state.run(run_id) or self._ended_run(run_id)
-
-    async def _files_before(self, key: LogKey, upstream: Sequence[Run]) -> Path | None:
-        """Return a directory with the files of the runs before, None when they left none."""
-        upstream = [run for run in upstream if run.files.count]
-        if not upstream:
-            return None
-        jobs = ", ".join(run.job for run in upstream)
-        told = f"the upstream artifacts from {jobs}"
-        return await self._fetched(key, lambda: self._fetch_files(key, upstream), told)
-
-    async def _fetched(
-        self, key: LogKey, fetch: Callable[[], Awaitable[Path]], told: str
-    ) -> Path | None:
-        """Return what `fetch` gives, after some time if need be; None when the run is to end."""
-        give_up_at = self._clock.monotonic() + FETCH_SECONDS
-        while self._current(key).kill is None:
-            try:
-                return await fetch()
-            except (CronCordError, OSError) as error:
-                if self._clock.monotonic() >= give_up_at:
-                    raise _NotStarted(f"could not fetch {told}: {error}") from error
-            await self._clock.sleep(_RETRY_SECONDS)
         return None
 
     def _instant_of(self, run: Run) -> float:
@@ -262,7 +148,7 @@ class Starter:
     async def _wait_until_due(self, key: LogKey) -> Run:
         """Return the run as it is just before it may start, or as soon as its end is asked for.
 
-        Raises _NotStarted.
+        Raises NotStarted.
         """
         is_confirmed = False
         while True:
@@ -271,10 +157,10 @@ class Starter:
                 return run
             by_leader, by_machine = self._early_seconds(run)
             if by_leader > SET_BACK_SECONDS:
-                raise _NotStarted("the clock was set back after the run was assigned to this node")
+                raise NotStarted("the clock was set back after the run was assigned to this node")
             if by_machine > SET_BACK_SECONDS and by_leader < -SET_BACK_SECONDS:
                 behind_seconds = by_machine - by_leader
-                raise _NotStarted(f"the node's clock is {behind_seconds:.0f} s behind the leader's")
+                raise NotStarted(f"the node's clock is {behind_seconds:.0f} s behind the leader's")
             # To the millisecond: clocks are not exact enough for steps much shorter.
             wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
             if wait_seconds > 0:
@@ -323,12 +209,17 @@ def head_start_seconds(run: Run) -> float:
     return CROWD_HEAD_START_SECONDS if is_one_of_many else HEAD_START_SECONDS
 
 
-def _request(run: Run, job: Job, node: str, upstream: Iterable[Run]) -> LaunchRequest:
+def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
     spec = job.spec
     return LaunchRequest(
         key=LogKey(run.id, run.attempt),
         script=spec.script.encode(errors="surrogateescape"),
-        environment=attempt_environment(run, job, node, upstream),
+        environment=attempt_environment(run, job, node, inputs),
+        private_environment=inputs.private_environment,
+        masked=inputs.masked,
+        upstream_runs=inputs.upstream_runs,
+        upstream_files=inputs.upstream_files,
+        given_files=inputs.given_files,
         working_directory=spec.working_directory,
         user=spec.user,
         timeout_seconds=spec.timeout_seconds,

@@ -9,6 +9,7 @@ import contextlib
 import functools
 import json
 import logging
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime, timedelta
@@ -23,6 +24,7 @@ from croncord.frames import Frame, shown
 from croncord.messages import MessageReader
 from croncord.node import orphaned_attempt, rundir
 from croncord.node.left_files import keep_files
+from croncord.node.output_record import INCOMPLETE, MASKED, unmasked_output
 from croncord.node.shim_handle import ShimHandle
 from croncord.node.spool import Spool
 from croncord.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
@@ -57,6 +59,7 @@ STORE_SECONDS: Final = 30.0
 _POLL_SECONDS = 0.05
 _RETRY_SECONDS = 1.0
 _NAMED_SURVIVORS = 10
+_NAMED_OUTPUTS = 3
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _NO_MESSAGES = Messages()
@@ -110,11 +113,33 @@ class Supervision:
             signalled_ms = milliseconds(self.shim.forced_at)
             result |= {"outcome": "killed", "signalled_ms": signalled_ms}
         files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
-        note = "; ".join(part for part in (note, left_out) if part)
-        end = process_end(self.key, result, note, self._messages.end())
+        messages, unmasked = await self._final_messages(spool, result, is_log_read=not note)
+        note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
         return msgspec.structs.replace(
-            end, log=self._log, excerpt=self._excerpt.text(), files=files
+            process_end(self.key, result, note, messages),
+            log=self._log,
+            excerpt=self._excerpt.text(),
+            files=files,
+            unmasked_outputs=unmasked,
         )
+
+    async def _final_messages(
+        self, spool: Spool, result: dict[str, Any], *, is_log_read: bool
+    ) -> tuple[Messages, dict[str, str]]:
+        """Return the messages and the unmasked outputs. The shim's record overrides the log."""
+        if not is_log_read:  # the store refused the log, so reading stopped early
+            self._messages, self._excerpt = MessageReader(), Excerpt()
+            await self._listen_again(spool, sys.maxsize)
+        messages = self._messages.end()
+        if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
+            recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
+            return msgspec.structs.replace(messages, **recorded), record["unmasked"]
+        if result.get("outputs_lost"):
+            return msgspec.structs.replace(messages, outputs={}, rejected_outputs=INCOMPLETE), {}
+        if self.order.get("has_secrets", True):  # an earlier release does not say
+            return messages, {}
+        literal = {name: value for name, value in messages.outputs.items() if MASKED in value}
+        return messages, {name: unmasked_output({name: value}) for name, value in literal.items()}
 
     def close(self) -> None:
         """Let go of everything."""
@@ -233,6 +258,12 @@ def process_end(
         messages=messages,
         detail="; ".join(part for part in notes if part),
     )
+
+
+def _rejected_note(messages: Messages) -> str:
+    rejected = [f"{name}: {cause}" for name, cause in messages.rejected_outputs.items()]
+    more = " and more" if len(rejected) > _NAMED_OUTPUTS else ""
+    return f"rejected outputs ({'; '.join(rejected[:_NAMED_OUTPUTS])}{more})" if rejected else ""
 
 
 def _survivors_note(result: dict[str, Any]) -> str:

@@ -3,26 +3,20 @@
 Both compiling and matching can take minutes, and `re` holds the interpreter lock while it matches.
 """
 
-import asyncio
-import json
-import sys
-from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any, Final
 
 from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.parameters import not_a_pattern
 from croncord.domain.validation import check_consistency, read_job_fields
 from croncord.errors import FieldError, NotReady
+from croncord.pattern_process import run_tasks
 from croncord.service.caller import Caller
 from croncord.service.slots import Slots
 
 PROCESSES_MAX: Final = 2
-_PATIENCE_SECONDS: Final = 30.0
 _REMEMBERED_MAX: Final = 1000
 _TOO_SLOW: Final = "takes too long to compile; use a simpler pattern"
-_WORKER: Final = str(Path(__file__).with_name("pattern_worker.py"))
 
 
 class PatternChecker:
@@ -94,28 +88,7 @@ class PatternChecker:
             return []
         async with self._slots.hold(caller.name):
             try:
-                output = await _run_worker(json.dumps(tasks).encode())
+                return await run_tasks(tasks)
             except OSError as error:
                 message = f"this node cannot start a process to check patterns: {error}"
                 raise NotReady(message, hint="Try again, or use another node.") from error
-        return [json.loads(line) for line in output.split(b"\n")[:-1]]
-
-
-async def _run_worker(request: bytes) -> bytes:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", "-W", "ignore", _WORKER),
-        stdin=PIPE,
-        stdout=PIPE,
-        stderr=DEVNULL,
-        cwd="/",
-    )
-    try:
-        async with asyncio.timeout(_PATIENCE_SECONDS):
-            output, _ = await process.communicate(request)
-    except TimeoutError:
-        output = b""
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    return output

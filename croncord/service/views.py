@@ -16,7 +16,7 @@ from croncord.domain.level import drop_unset
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.preview import iso_utc
-from croncord.domain.run import LogInfo, Messages, Run
+from croncord.domain.run import LogInfo, Run
 from croncord.domain.run_summary import ms_between
 from croncord.service.open_ticks import asked_for
 from croncord.state.state import ClusterState
@@ -117,6 +117,19 @@ class FilesView(View, frozen=True, kw_only=True):
     bytes: int
     left_out: int
     """So many were not kept."""
+
+
+class MessagesView(View, frozen=True, kw_only=True):
+    """The annotations, outputs and progress that a script reported.
+
+    Secrets in `outputs` are masked. `rejected_outputs` has the cause for each output that was not accepted.
+    """
+
+    progress: float | None
+    metrics: dict[str, float]
+    notices: list[str]
+    outputs: dict[str, str]
+    rejected_outputs: dict[str, str]
 
 
 class KillView(View, frozen=True, kw_only=True):
@@ -239,7 +252,7 @@ class RunView(View, frozen=True, kw_only=True):
     log: LogView
     files: FilesView
     kill: KillView | None
-    messages: Messages
+    messages: MessagesView
     excerpt: str
     waits_for: str
     """Why a pending run does not run yet; told when one run is asked for."""
@@ -379,6 +392,7 @@ def run_json(
         duration_ms=ms_between(run.started_at, run.finished_at),
         log=LogView.of(log or run.log, copies=copies, confirmed_bytes=confirmed_bytes),
         files=FilesView.of(run.files),
+        messages=MessagesView.of(run.messages),
         kill=KillView.of(run.kill) if run.kill else None,
         waits_for=waits_for,
     )

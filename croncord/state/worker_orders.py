@@ -13,6 +13,7 @@ from croncord.ports import LogKey
 from croncord.state.overlapping import running_beside
 from croncord.state.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
+from croncord.state.upstream_runs import cause_chain, upstream_ids
 from croncord.worker_messages import Orders
 
 
@@ -50,6 +51,8 @@ class OrderBook:
         self._told: tuple[object, ...] = ()
         self._jobs: set[tuple[str, int]] = set()
         """Definitions that the worker has, by id and version."""
+        self._absent: set[str] = set()
+        """Upstream runs whose records this member did not have for the last orders."""
         self.holds_back = False
         """Whether a run of the worker waits for others, so that it is not to see it yet."""
 
@@ -75,12 +78,10 @@ class OrderBook:
         names = sorted({name for job in jobs for name in job.spec.secrets})
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
         told = (state.nodes[self._name], state.level, runs, lost, jobs, secrets, members)
-        if told == self._told:
+        if told == self._told and not any(map(self._row, self._absent)):
             return None
         self._told = told
         known, self._jobs = self._jobs, {(job.id, job.version) for job in jobs}
-        before = {run_id for run in runs for run_id in run.joined or (run.upstream,) if run_id}
-        rows = (state.run(run_id) or self._row(run_id) for run_id in sorted(before))
         return Orders(
             cluster_id=state.cluster_id,
             level=state.level,
@@ -88,10 +89,26 @@ class OrderBook:
             runs=runs,
             lost=tuple(lost),
             jobs=tuple(job for job in jobs if (job.id, job.version) not in known),
-            before=tuple(row for row in rows if row is not None),
+            before=self._earlier_runs(state, runs),
             secrets=secrets,
             members=members,
         )
+
+    def _earlier_runs(self, state: ClusterState, runs: Iterable[Run]) -> tuple[Run, ...]:
+        """Return the upstream runs of the worker's runs, and the runs that caused them."""
+        found: dict[str, Run | None] = {}
+
+        def find(run_id: str) -> Run | None:
+            if run_id not in found:
+                found[run_id] = state.run(run_id) or self._row(run_id)
+            return found[run_id]
+
+        for run in runs:
+            for run_id in upstream_ids(run):
+                find(run_id)
+            cause_chain(run, find)
+        self._absent = {run_id for run_id, run in found.items() if run is None}
+        return tuple(filter(None, found.values()))
 
 
 def _may_be_taken(state: ClusterState, run: Run) -> bool:

@@ -123,6 +123,8 @@ ALLOWED = {
     "croncord.config": {"os", "socket"},
     "croncord.lmdb_env": {"os", "threading"},  # opens files, for consensus and outputs alike
     "croncord.reserve": {"os"},  # how much room a disk has
+    "croncord.pattern_process": {"asyncio"},  # starts the worker, for services and nodes alike
+    "croncord.pattern_worker": {"os"},
     "croncord.outgoing": {"os"},  # the words for error numbers of the system
     "croncord.reasons": {"os"},  # the words for its error numbers
 }

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from croncord.domain.run import Messages
-from croncord.messages import LINE_BYTES_MAX, NAMES_MAX, NOTICES_MAX, MessageReader
+from croncord.messages import NAMES_MAX, NOTICES_MAX, MessageReader
+from croncord.output_lines import LINE_BYTES_MAX, REJECTED_MAX, UNNAMED
 
 
 def told(*pieces: bytes, stream=1) -> Messages:
@@ -51,21 +52,48 @@ def test_a_message_is_understood(text, expected):
         b"::metric rows=inf\n",
         b"::notice\n",
         b"::notice  \n",
-        b"::output x\n",
-        b"::output a b=c\n",
-        b"::output 1x=c\n",
-        b"::output x=a\0b\n",
+        b"::outputs x=1\n",
         b"::error file=x::y\n",
         b"::Progress 4\n",
         b" ::progress 4\n",
         b"x::progress 4\n",
         b":progress 4\n",
         b"::notice " + b"x" * LINE_BYTES_MAX + b"\n",
-        b"::output x=" + b"y" * 1025 + b"\n",
     ],
 )
 def test_anything_else_is_only_output(text):
     assert told(text) == Messages()
+
+
+@pytest.mark.parametrize(
+    ("text", "name", "cause"),
+    [
+        (b"x", "x", "no '='"),
+        (b"dump-file=c", "dump-file", "letters, digits and underscores"),
+        (b"1x=c", "1x", "no leading digit"),
+        (b"=c", UNNAMED, "a name has"),
+        (b"a\x1bb=c", "a b", "a name has"),
+        (b"n" * 9000 + b"=c", "n" * 80, "no '='"),
+        (b"x=a\0b", "x", "zero byte"),
+        (b"x=a\xffb", "x", "invalid UTF-8"),
+        (b"x=" + b"y" * 1025, "x", "longer than 1024 characters"),
+        (b"x=" + b"y" * 200_000, "x", "longer than 1024 characters"),
+        (("x=" + "\U0001f600" * 1023).encode(), "x", "longer than 4096 bytes"),
+    ],
+    ids=range(11),
+)
+def test_a_rejected_output_is_named_with_its_cause(text, name, cause):
+    line = b"::output " + text + b"\n"
+    for pieces in ([line], [line[at : at + 1000] for at in range(0, len(line), 1000)]):
+        found = told(*pieces)
+        assert (found.outputs, list(found.rejected_outputs)) == ({}, [name])
+        assert cause in found.rejected_outputs[name]
+
+
+def test_the_last_line_for_an_output_counts_even_if_it_is_rejected():
+    valid, invalid = b"::output x=1\n", b"::output x=" + b"y" * 2000 + b"\n"
+    assert told(invalid, valid) == Messages(outputs={"x": "1"})
+    assert told(valid, invalid).outputs == {}
 
 
 def test_two_streams_do_not_mix():
@@ -82,6 +110,8 @@ def test_a_run_cannot_make_its_row_large():
     )
     found = told(lines)
     assert (len(found.metrics), len(found.outputs)) == (NAMES_MAX, NAMES_MAX)
+    assert len(found.rejected_outputs) == REJECTED_MAX + 1
+    assert found.rejected_outputs[UNNAMED] == "the run has more than 50 outputs"
     assert found.notices == tuple(f"n{n}" for n in range(500 - NOTICES_MAX, 500))
     assert told(lines + b"::metric m0=2\n").metrics["m0"] == 2, "known names still change"
 
@@ -90,7 +120,7 @@ def test_a_line_without_end_costs_no_memory():
     reader = MessageReader()
     for _ in range(100):
         reader.feed(1, b"::notice " + b"x" * 60_000)
-    assert all(not begun or len(begun) <= LINE_BYTES_MAX for begun in reader._begun.values())
+    assert len(reader._lines._partial[1]) == LINE_BYTES_MAX + 1
     reader.feed(1, b"\n::progress 3\n")
     assert reader.end() == Messages(progress=3)
 

@@ -9,14 +9,14 @@ from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.run import LogInfo, RunFiles
 from croncord.errors import Unreachable
+from croncord.node.inputs import FETCH_SECONDS
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.node.starter import (
     CROWD_HEAD_START_SECONDS,
-    FETCH_SECONDS,
     HEAD_START_SECONDS,
     head_start_seconds,
 )
-from croncord.ports import LogKey
+from croncord.ports import LogKey, UpstreamFiles
 from croncord.state.commands import (
     Claim,
     ClaimRuns,
@@ -307,7 +307,7 @@ async def test_a_run_waits_for_the_files_of_the_run_before_it(world, monkeypatch
         assert [run.job for run in before] == ["job"]
         if not fetched.exists():
             raise Unreachable("n2 is silent")
-        return fetched
+        return UpstreamFiles(directory=fetched, paths={before[0].id: {"a": "job/a"}})
 
     monkeypatch.setattr(ScriptedRunner, "fetch_files", fetch)
     await world.crash()

@@ -178,7 +178,7 @@ async def test_a_store_that_refuses_them_does_not_hold_up_the_result(
 
     monkeypatch.setattr(memory_logs, "open", refuse)
     files, told = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
-    assert files == RunFiles()
+    assert files == RunFiles(left_out=1)
     assert told == "could not store the run's artifacts: the disk is full"
 
 
@@ -250,7 +250,7 @@ async def test_files_of_the_run_before_lie_below_their_job(bench, job, directory
         state=RunState.SUCCEEDED,
         files=await leave(bench.logs, KEY, {"a": b"1"}),
     )
-    place = await bench.runner.fetch_files(LogKey("next", 1), [run])
+    place = (await bench.runner.fetch_files(LogKey("next", 1), [run])).directory
     assert [it.relative_to(place).parts for it in place.rglob("a")] == [(directory, "a")]
 
 

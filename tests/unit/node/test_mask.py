@@ -1,6 +1,7 @@
 """Secrets are taken out of output whatever pieces it comes in."""
 
 import itertools
+import subprocess
 
 import pytest
 from hypothesis import example, given
@@ -44,6 +45,20 @@ def test_lines_of_a_key_are_masked_however_it_is_printed():
     assert b"MII" not in out
     assert b"kqh" not in out
     assert masked([key], key.encode()) == STARS
+
+
+@pytest.mark.parametrize(
+    "secret", ["hunter2 ", " hunter2\n", "hun  ter2", "hun'ter2", "'hunter2'", "hun'1 ter2$ hun"]
+)
+@pytest.mark.parametrize("script", ["echo $S", 'set -x; echo "$S"; A=$S', "set -x; echo $S"])
+def test_a_secret_is_masked_as_bash_prints_it(secret, script):
+    done = subprocess.run(
+        ["/bin/bash", "-c", script], env={"S": secret}, capture_output=True, check=True
+    )
+    out = masked([secret], done.stdout + done.stderr)
+    assert STARS in out
+    assert b"hun" not in out
+    assert b"ter2" not in out
 
 
 def test_only_what_may_become_a_secret_is_held_back():

@@ -6,7 +6,7 @@ from sample_services import ADMIN, OPERATOR
 from croncord.domain.audit import AuditFilter
 from croncord.domain.level import needed_level
 from croncord.errors import Invalid
-from croncord.node.starter import attempt_environment, given_secrets
+from croncord.node.inputs import Inputs, attempt_environment, given_secrets
 from croncord.node.vault import SecretVault
 
 VAULT = SecretVault(b"the cluster secret")
@@ -28,7 +28,9 @@ def given(office, run):
     """Return the variables that the script of an open run finds, without CronCord's own."""
     state = office.replica.state
     row = state.open_runs[run["id"]]
-    found = attempt_environment(row, state.jobs[row.job_id], "n1") | given_secrets(row, VAULT)
+    found = attempt_environment(row, state.jobs[row.job_id], "n1", Inputs()) | given_secrets(
+        row, VAULT
+    )
     return {name: value for name, value in found.items() if not name.startswith("CRONCORD_")}
 
 

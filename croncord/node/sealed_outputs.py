@@ -1,0 +1,67 @@
+"""Encryption of the true values of outputs, which only downstream scripts may see.
+
+At feature level 4, each output whose visible value contains `***` has an encrypted value, even if
+the script printed the asterisks itself. Without one, the true value is unknown.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+from croncord.domain.run import Messages, Run
+from croncord.errors import StoreError
+from croncord.node.output_record import MASKED
+from croncord.ports import ProcessEnd, Vault
+
+
+class _Unmasked(msgspec.Struct, frozen=True):
+    values: dict[str, str]
+    secrets: tuple[str, ...]
+
+
+class TrueOutputs(NamedTuple):
+    """The outputs of a run, as its script printed them."""
+
+    values: dict[str, str]
+    secrets: set[str]
+    """Parts of the values that must be masked."""
+    errors: dict[str, str]
+    """Why an output is unavailable, by name."""
+
+
+def sealed_messages(end: ProcessEnd, vault: Vault | None) -> Messages:
+    """Return the messages of a run, with its unmasked outputs encrypted."""
+    if not end.unmasked_outputs or vault is None:
+        return end.messages
+    sealed = {
+        name: vault.seal(_label(end.key.run_id, name), text)
+        for name, text in end.unmasked_outputs.items()
+    }
+    return msgspec.structs.replace(end.messages, sealed_outputs=sealed)
+
+
+def true_outputs(run: Run, vault: Vault | None, *, may_be_masked: bool) -> TrueOutputs:
+    """Decrypt the outputs of a run. `may_be_masked` is false if it is known to have no secrets."""
+    found = TrueOutputs({}, set(), {})
+    for name, visible in run.messages.outputs.items():
+        sealed = run.messages.sealed_outputs.get(name)
+        if sealed is not None and vault is not None:
+            try:
+                text = vault.open(_label(run.id, name), sealed)
+            except StoreError:
+                found.errors[name] = "was encrypted with another cluster secret"
+                continue
+            unmasked = msgspec.json.decode(text, type=_Unmasked)
+            found.values.update(unmasked.values)
+            found.secrets.update(unmasked.secrets)
+        elif sealed is not None or (may_be_masked and MASKED in visible):
+            found.errors[name] = (
+                "was masked, and its true value was not stored (that needs cluster feature level 4)"
+            )
+        else:
+            found.values[name] = visible
+    return found
+
+
+def _label(run_id: str, name: str) -> str:
+    return f"output:{run_id}:{name}"

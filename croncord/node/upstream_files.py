@@ -1,0 +1,58 @@
+"""Downloads the artifacts of upstream runs into the layout of `$CRONCORD_UPSTREAM_FILES`.
+
+Each job has one directory, which the runs of an every-node job share. If several of them stored the
+same name, the last run's file keeps it, and the others get their node's name: `report@n1.csv`.
+"""
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from croncord.domain.run import Run
+from croncord.ports import LogKey, ScriptOutputs, UpstreamFiles
+from croncord.run_files import Listing, StoredFiles, name_of_directory
+
+_NAMED_MAX = 3
+
+
+async def download(logs: ScriptOutputs, runs: Sequence[Run], directory: Path) -> UpstreamFiles:
+    """Write the artifacts of the runs below an empty directory. Raises CronCordError, OSError."""
+    stores = [StoredFiles(logs, LogKey(it.id, it.attempt), it.files, it.replicas) for it in runs]
+    # All lists first: if one is unavailable, nothing large has been downloaded in vain.
+    listings = [await store.listing() for store in stores]
+    taken: set[tuple[str, str]] = set()
+    paths: dict[str, dict[str, str]] = {}
+    omitted: dict[str, str] = {}
+    for run, store, listing in reversed(list(zip(runs, stores, listings, strict=True))):
+        job = name_of_directory(run)
+        renamed = {
+            file.name: _with_node(file.name, run.node or run.id)
+            for file in listing.files
+            if (job, file.name) in taken
+        }
+        taken |= {(job, file.name) for file in listing.files}
+        await store.save(directory / job, listing, renamed)
+        paths[run.id] = {it.name: f"{job}/{renamed.get(it.name, it.name)}" for it in listing.files}
+        for name, path in paths[run.id].items():
+            if (modified_ns := listing.modified_ns.get(name)) is not None:
+                os.utime(directory / path, ns=(modified_ns, modified_ns))
+        if cause := _omitted(run, listing):
+            omitted[run.id] = cause
+    return UpstreamFiles(directory=directory, paths=paths, omitted=omitted)
+
+
+def _with_node(name: str, node: str) -> str:
+    """Insert the node before the extensions, so that patterns such as `*.csv` still match."""
+    start = name.rfind("/") + 1
+    dot = name.find(".", start + 1)
+    at = len(name) if dot < 0 else dot
+    return f"{name[:at]}@{node}{name[at:]}"
+
+
+def _omitted(run: Run, listing: Listing) -> str:
+    """Describe the files with content that the run left and that were not stored."""
+    if run.files.left_out and not listing.left_out:
+        return "its artifacts could not be stored"
+    lost = [f"{it.name[:100]}: {it.reason}" for it in listing.left_out if it.had_content]
+    more = " and more" if len(lost) > _NAMED_MAX else ""
+    return f"artifacts were not stored ({'; '.join(lost[:_NAMED_MAX])}{more})" if lost else ""

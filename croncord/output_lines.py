@@ -1,0 +1,93 @@
+"""Parsing of `::` command lines and `::output name=value` in a script's standard output and error.
+
+The shim imports this module, so it uses only the standard library.
+"""
+
+import re
+from typing import Final
+
+LINE_BYTES_MAX: Final = 4096
+"""The longest valid command line."""
+OUTPUTS_MAX: Final = 50
+VALUE_CHARACTERS_MAX: Final = 1024
+REJECTED_MAX: Final = 20
+"""Further rejected outputs are reported together, under `UNNAMED`."""
+UNNAMED: Final = "(unnamed)"
+"""Stands for rejected outputs whose names are not known."""
+
+_MARK: Final = b"::"
+_OUTPUT: Final = b"::output "
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
+_NAME_CHARACTERS_SHOWN: Final = 80
+
+
+class CommandLines:
+    """Finds the lines that start with `::` in streams that arrive in pieces of any size.
+
+    An overlong line is cut to one byte more than `LINE_BYTES_MAX`.
+    """
+
+    def __init__(self) -> None:
+        self._partial: dict[int, bytes | None] = {}
+        """Each stream's unfinished line; None if it cannot be a command."""
+
+    def feed(self, stream: int, data: bytes) -> list[bytes]:
+        """Return the command lines that this piece completes."""
+        partial = self._partial.get(stream, b"")
+        if not partial and _MARK not in data:
+            # The usual case: only the start of the last line matters.
+            rest = data[data.rfind(b"\n") + 1 :]
+            if b"\n" in data or partial is not None:
+                self._partial[stream] = rest if _MARK.startswith(rest) else None
+            return []
+        *lines, rest = ((b"\0" if partial is None else partial) + data).split(b"\n")
+        may_be_command = rest.startswith(_MARK) or _MARK.startswith(rest)
+        self._partial[stream] = rest[: LINE_BYTES_MAX + 1] if may_be_command else None
+        return [line[: LINE_BYTES_MAX + 1] for line in lines if line.startswith(_MARK)]
+
+    def end(self) -> list[bytes]:
+        """Return the command lines that lack a final newline."""
+        lines = [line for line in self._partial.values() if line and line.startswith(_MARK)]
+        self._partial.clear()
+        return lines
+
+
+class Outputs:
+    """The outputs of one run. For each name, the last line counts, whether it is valid or not."""
+
+    def __init__(self) -> None:
+        self.values: dict[str, str] = {}
+        self.rejected: dict[str, str] = {}
+        """The cause, by name."""
+
+    def read(self, line: bytes) -> None:
+        """Record a command line if it sets an output."""
+        if not line.startswith(_OUTPUT):
+            return
+        text = line.removeprefix(_OUTPUT).decode(errors="replace").strip()
+        name, equals, value = text.partition("=")
+        cause = self._error(line, name, value) if equals else "the line has no '='"
+        if cause:
+            self.values.pop(name, None)
+            self._reject(name, cause)
+        else:
+            self.rejected.pop(name, None)
+            self.values[name] = value
+
+    def _error(self, line: bytes, name: str, value: str) -> str:
+        if not _NAME.fullmatch(name):
+            return "a name has up to 64 letters, digits and underscores, and no leading digit"
+        if len(value) > VALUE_CHARACTERS_MAX:
+            return f"the value is longer than {VALUE_CHARACTERS_MAX} characters"
+        if len(line) > LINE_BYTES_MAX:
+            return f"the line is longer than {LINE_BYTES_MAX} bytes"
+        if "\0" in value or value.encode() not in line:
+            return "the value contains a zero byte or invalid UTF-8"
+        if name not in self.values and len(self.values) >= OUTPUTS_MAX:
+            return f"the run has more than {OUTPUTS_MAX} outputs"
+        return ""
+
+    def _reject(self, name: str, cause: str) -> None:
+        shown = "".join(it if it.isprintable() else " " for it in name[:_NAME_CHARACTERS_SHOWN])
+        is_full = shown not in self.rejected and len(self.rejected) >= REJECTED_MAX
+        self.rejected[UNNAMED if is_full or not shown else shown] = cause
