@@ -19,10 +19,11 @@ from croncord.errors import (
 )
 from croncord.schedule import zone_names
 from croncord.service.caller import Caller
+from croncord.service.job_check import field_errors
 from croncord.service.views import spec_json
 from croncord.web import auth
 from croncord.web.diff import Comparison, compare
-from croncord.web.format import instant, sentence
+from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages import parameter_rows
 from croncord.web.pages.frame import Frame, see_other
@@ -49,10 +50,17 @@ PRESETS = (
 )
 CROWD = 30
 """From so many launches in one minute on, the preview advises to spread them."""
+_DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
 _DEFAULTS = typed_from_job(
     {**spec_json(JobSpec(name="-", script="")), "name": "", "version": ""}
 ).values
-_NEW = Typed({**_DEFAULTS, "schedule": "0 * * * *", "script": "#!/bin/bash\n"})
+_HOURLY = "0 * * * *"
+_NEW = Typed({**_DEFAULTS, "schedule": _HOURLY, "preset": _HOURLY, "script": "#!/bin/bash\n"})
+_PRESET_DROPPED = (
+    "This job depends on other jobs, so the form changed its default hourly schedule to @manual. "
+    "Save again to run the job only after its upstream jobs. To also run it on a schedule, enter "
+    "the schedule first."
+)
 
 
 class Trouble(NamedTuple):
@@ -125,15 +133,25 @@ class JobEditor:
         fields = fields_from(typed)
         try:
             await self._refuse_problems(caller, typed, fields)
+            if fields.get("after") and typed.get("schedule") == typed.get("preset") == _HOURLY:
+                typed.values |= {"schedule": "@manual", "preset": ""}
+                trouble = Trouble(
+                    Invalid.status, "Not saved yet: check the schedule", _PRESET_DROPPED
+                )
+                return await self._form(request, typed, trouble=trouble)
             job = await self._frame.services.jobs.create(caller, fields)
         except CronCordError as error:
             return await self._again(request, typed, error)
         if (await form_of(request)).get("then") == "run":
+            warnings = await self._frame.services.jobs.checks.warnings(caller, job["id"])
+            more = f" The job's page shows {count(len(warnings), 'warning')}." if warnings else ""
             if needs_values(job):
-                return see_other(f"{job_path(job['name'], job['id'])}/run", _saved(job, typed))
+                page = f"{job_path(job['name'], job['id'])}/run"
+                return see_other(page, _saved(job, typed) + more)
             run = await self._frame.services.jobs.run(caller, job["id"])
             return see_other(
-                f"/runs/{run['id']}", f"Job {job['name']} saved. This page shows its first run."
+                f"/runs/{run['id']}",
+                f"Job {job['name']} saved. This page shows its first run.{more}",
             )
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 
@@ -145,8 +163,8 @@ class JobEditor:
         fields = fields_from(typed)
         version = typed.get("version")
         try:
-            await self._refuse_problems(caller, typed, fields)
             base = await self._frame.services.jobs.get(caller, ref)
+            await self._refuse_problems(caller, typed, {**fields, "id": base["id"]})
             job = await self._frame.services.jobs.replace(
                 caller,
                 base["id"],
@@ -164,8 +182,8 @@ class JobEditor:
         typed = await read_form(request)
         fields = fields_from(typed)
         try:
-            await self._refuse_problems(caller, typed, fields)
             job = await self._frame.services.jobs.get(caller, ref)
+            await self._refuse_problems(caller, typed, {**fields, "id": job["id"]})
             after = laid_over(job, fields)
             verdict = await self._frame.services.jobs.validate(caller, {**after, "id": job["id"]})
             if verdict["errors"]:
@@ -265,14 +283,11 @@ class JobEditor:
             job = await self._frame.services.jobs.get(auth.caller(request), ref)
             mine = laid_over(job, fields_from(typed))
             trouble = trouble._replace(version=job["version"], theirs=compare(job, mine))
-        elif isinstance(error, Forbidden) and auth.caller(request).may_some_job("edit"):
+        elif isinstance(error, Conflict) or (
+            isinstance(error, Forbidden) and auth.caller(request).may_some_job("edit")
+        ):
             tags = fields_from(typed).get("tags", ())
-            is_misplaced = auth.caller(request).may_job("edit", tags)
-            field = "target.labels" if is_misplaced else "tags"
-            typed.problems = [FieldError(field, f"{error.message}. {error.hint}")]
-            trouble = trouble._replace(title="Not saved", message="")
-        elif isinstance(error, Conflict):
-            typed.problems = [FieldError("name", error.message)]
+            typed.problems = field_errors(error, auth.caller(request), tags)
             trouble = trouble._replace(title="Not saved", message="")
         elif error.status in {503, 504}:
             trouble = trouble._replace(retry=True)
@@ -324,7 +339,8 @@ class JobEditor:
 
     async def _preview(self, caller: Caller, typed: Typed) -> dict[str, Any]:
         timezone, dst = typed.get("timezone"), typed.get("dst")
-        target = fields_from(Typed(typed.values)).get("target", {})
+        fields = fields_from(Typed(typed.values))
+        target = fields.get("target", {})
         lines = [line.strip() for line in typed.get("schedule").splitlines() if line.strip()]
         answers: list[dict[str, Any]] = []
         problems: list[FieldError] = []
@@ -354,7 +370,15 @@ class JobEditor:
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.validate(caller, {"target": target}),
             "crowd": await self._crowd(caller, answers),
+            "preview_warnings": await self._dependency_warnings(caller, fields),
         }
+
+    async def _dependency_warnings(self, caller: Caller, fields: dict[str, Any]) -> list[str]:
+        if not fields.get("after"):
+            return []
+        asked = {name: fields[name] for name in _DEPENDENCY_FIELDS if name in fields}
+        verdict = await self._frame.services.jobs.validate(caller, asked)
+        return list(verdict["warnings"])
 
     async def _crowd(self, caller: Caller, answers: list[dict[str, Any]]) -> Crowd | None:
         """Return how many launches share the first minute, when they are many and could be spread."""

@@ -27,7 +27,8 @@ BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
 """Lists with a box for each entry; a browser sends nothing when none is ticked."""
 PAIRS = fields_of_kind(Kind.PAIRS)
 MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
-NAMES = frozenset(field.name for field in FIELDS) | {"version"}
+NAMES = frozenset(field.name for field in FIELDS) | {"version", "preset"}
+"""`preset` is the schedule that a new form suggested, until the user has confirmed or changed it."""
 _FIRST = (
     "",
     "name",

@@ -12,7 +12,7 @@ const isJob = (form) => "jobForm" in form.dataset; // the others start one
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const matters = (name) => /^(schedule|timezone|dst|target|calendars)/.test(name);
+  const matters = (name) => /^(schedule|timezone|dst|target|calendars|after)/.test(name);
   const box = document.getElementById("preview");
   const preview = asking(WAIT_MS, async (signal) => {
     const typed = [...new FormData(form)].filter(([name]) => matters(name));
