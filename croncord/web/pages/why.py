@@ -37,6 +37,7 @@ class WhyPage:
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job["timezone"]),
             "told": told,
+            "warnings": await services.jobs.checks.warnings(caller, job["id"]),
             "problem": problem,
             "is_now": not at,
             "typed": _wall(asked, job["timezone"]) if asked and at else "",
