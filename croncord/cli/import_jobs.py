@@ -1,7 +1,9 @@
 """`croncord import`: the jobs of Cronicle and Dkron as jobs of the cluster."""
 
 import argparse
+import os
 from collections.abc import Callable, Sequence
+from copy import copy
 from datetime import datetime
 from typing import Any, Final
 
@@ -11,12 +13,14 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.imports import CHANGED, Step, save_each
-from croncord.cli.output import paint, say, say_json
+from croncord.cli.job_checks import note_refusals
+from croncord.cli.output import note, paint, say, say_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Origin
+from croncord.errors import CronCordError
 from croncord.importing import Found, read_cronicle, read_dkron
 from croncord.importing.imported_jobs import ImportedJob, compare, in_order, read_found
 from croncord.schedule import zone_info
@@ -96,10 +100,15 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
     now = SystemClock().now()
     items = read_found(found, prefix=args.prefix, paused=args.paused, now=now, count=args.count)
     if args.dry_run:
+        if args.url or os.environ.get("CRONCORD_URL"):
+            connected(lambda client, _: _check(client, items))(args)
+        else:
+            note("note: to also check the jobs against a cluster, pass --url or set CRONCORD_URL")
         if args.json:
             say_json([_json(item) for item in items])
         else:
             _say_understood(items, differs)
+            _say_outcome([item for item in items if item.spec])
             say(_count(items))
         return 1 if any(item.refusal for item in items) else 0
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
@@ -109,10 +118,7 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
     if not as_json:
         _say_understood(items, differs)
     waits = any(item.waits for item in items)
-    level = (await client.get(path_of("cluster"))).get("level") or {"agreed": 1}
-    for item in items:
-        if item.spec and level["agreed"] < _LEVEL_OF_ORIGINS:
-            item.spec = replace(item.spec, origin=Origin())
+    await _compare(client, items)
     await _save(client, items)
     if as_json:
         say_json([_json(item) for item in items])
@@ -128,9 +134,29 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
     return 1 if any(item.refusal for item in items) else 0
 
 
-async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
-    """Compare with the cluster's jobs and save what differs; what is refused is noted in the items."""
+async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
+    """Note in each item what importing it changes in the cluster."""
+    level = (await client.get(path_of("cluster"))).get("level") or {"agreed": 1}
+    for item in items:
+        if item.spec and level["agreed"] < _LEVEL_OF_ORIGINS:
+            item.spec = replace(item.spec, origin=Origin())
     compare(items, {job["name"]: job for job in await client.items(path_of("jobs"))})
+
+
+async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
+    """Note in the items what the cluster would refuse."""
+    drafts = [copy(item) for item in items]
+    try:
+        await _compare(client, drafts)
+        await note_refusals(client, [item for item in drafts if item.change != "unchanged"])
+    except CronCordError as error:
+        note(f"note: the jobs were not checked against the cluster: {error.message}")
+    for item, draft in zip(items, drafts, strict=True):
+        item.refusal = draft.refusal
+
+
+async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
+    """Save what differs; what is refused is noted in the items."""
     by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
     steps: list[Step] = [
         (name, _step(client, item)) for name, item in by_name.items() if item.change != "unchanged"
