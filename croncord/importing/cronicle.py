@@ -42,6 +42,10 @@ _ID = re.compile(r"(?=.*\d)[a-z0-9]{8,}")
 """What ids look like that Cronicle draws; a server may be called so too."""
 _OF_CATEGORY = ("notify_success", "notify_fail", "web_hook", "memory_limit", "cpu_limit")
 """What a category says for its events that do not say it themselves."""
+_WAITING = (
+    "at the limit, CronCord keeps one scheduled run per job waiting and skips later ones, whereas "
+    "Cronicle dropped them all"
+)
 
 
 def read_cronicle(data: bytes, *, name: str, timezone: str) -> list[Found]:
@@ -276,9 +280,7 @@ def _take_concurrency(event: Record, fields: dict[str, Any], found: Found) -> No
         fields["overlap"] = "allow"
         fields["locks"] = [_lock(fields["name"], event, most)]
         if not queues:
-            found.remarks.append(
-                f"at most {most} runs execute at once; CronCord queues additional runs, whereas Cronicle dropped them"
-            )
+            found.remarks.append(f"at most {most} runs execute at once; {_WAITING}")
     elif not queues:
         fields["overlap"] = "skip"
     else:
@@ -302,8 +304,7 @@ def _take_category(event: Record, fields: dict[str, Any], found: Found, category
     if most := whole(category, "max_children"):
         fields.setdefault("locks", []).append(_lock(f"category-{title}", category, most))
         found.remarks.append(
-            f"concurrency in the category {title} is limited to {most}; "
-            "CronCord queues additional runs, whereas Cronicle dropped them"
+            f"concurrency in the category {title} is limited to {most}; {_WAITING}"
         )
 
 
