@@ -103,7 +103,8 @@ def link_to(url: str, notice: Notice) -> str:
     """Return the address of the run's page, else of the job's; empty when there is none."""
     if not url:
         return ""
-    if notice.run_id:
+    has_no_record_yet = notice.state == "running" and not notice.node  # an external run
+    if notice.run_id and not has_no_record_yet:
         return f"{url.rstrip('/')}/runs/{notice.run_id}"
     return f"{url.rstrip('/')}/jobs/{notice.job_id}" if notice.job_id else ""
 

@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from datetime import datetime
+from itertools import islice
 
 from croncord.clock import Clock
 from croncord.domain.channel_kinds import KINDS
@@ -17,9 +18,11 @@ from croncord.domain.notify_rules import LONGEST_DELAY_SECONDS, is_overdue, next
 from croncord.errors import CronCordError, NoLeader
 from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations
+from croncord.notify.external_runs import ping_url_checks
 from croncord.notify.webhook import DeliveryError, Receipt
 from croncord.state.commands import AnyCommand
 from croncord.state.notify_commands import DeliveryResult, RaiseAlarms, RecordDeliveries
+from croncord.state.ping_commands import CheckExternalRuns
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
 
@@ -158,6 +161,10 @@ class Notifier:
             self._look_at = min(self._look_at, self._clock.monotonic() + seconds)
         if command is not None:
             await self._propose(command)
+        if checks := tuple(islice(ping_url_checks(self._replica.state, now), BATCH)):
+            await self._propose(
+                CheckExternalRuns(at=now, by=self._by, term=self._term, checks=checks)
+            )
 
     async def _record(self) -> None:
         """Have agreed what became of deliveries; kept until it is."""

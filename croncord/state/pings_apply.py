@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from croncord.domain.alert_rules import with_alert
 from croncord.domain.credentials import JobAddress
 from croncord.domain.external_runs import (
     MESSAGE_CHARACTERS_MAX,
@@ -19,7 +20,7 @@ from croncord.domain.external_runs import (
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
 from croncord.domain.notification import Watch
-from croncord.domain.notify_rules import with_trouble
+from croncord.domain.notify_rules import kinds_of
 from croncord.domain.run import Run, run_id
 from croncord.state.alerts import keep_watch, tell_of_alarm
 from croncord.state.command import Command
@@ -208,7 +209,9 @@ class _Tracker:
         row = self._record(run, RunState.RUNNING)
         tell_of_alarm(state, job, self._command.at, row, deadline)
         watch = state.watches.get(job.id, Watch())
-        keep_watch(state, job.id, watch, with_trouble(job, row, watch))
+        wanted = kinds_of(job, state.notify_rule)
+        alerted = with_alert(watch, "", "too_long", due=row.nominal_time, wanted=wanted)
+        keep_watch(state, job.id, watch, alerted)
 
     def _time_out(self, run: ActiveRun, detail: str) -> None:
         row = self._record(run, RunState.TIMED_OUT)
@@ -224,6 +227,10 @@ class _Tracker:
         awaited = [it for it in ended if it.state is RunState.TIMED_OUT or _is_recent(it, at)]
         active = tuple(it for it in self._runs.active if it.id != run.id)
         self._runs = replace(self._runs, active=active, ended=tuple(awaited[-RUNS_MAX:]))
+        if run.alerted_deadline:  # `end_run` must not await the same deadline again
+            watch = self._state.watches.get(self._job.id, Watch())
+            reported = replace(watch, deadlines=watch.deadlines | {run.id: True})
+            keep_watch(self._state, self._job.id, watch, reported)
         self.rows += end_run(self._state, row, self._command)
 
 

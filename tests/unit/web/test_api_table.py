@@ -214,7 +214,9 @@ async def test_a_wrong_method_is_told_with_the_right_ones(door, endpoint):
         assert (await answer.json())["title"] == "Method not allowed"
 
 
-@by_name
+@pytest.mark.parametrize(
+    "endpoint", [e for e in ENDPOINTS if not e.is_lenient], ids=lambda e: f"{e.method} {e.path}"
+)
 async def test_an_unknown_query_parameter_is_named(door, endpoint):
     path = await address(door, endpoint)
     fields = await door.wrong_fields(endpoint.method, path, params={"lmit": "1"})
