@@ -11,6 +11,7 @@ import aiohttp_jinja2
 import jinja2
 from aiohttp import web
 from jinja2.ext import Extension
+from jinja2.runtime import Context
 
 import croncord
 from croncord.domain import job_fields
@@ -148,6 +149,9 @@ class Frame:
             "caller": caller,
             "may_run": lambda job_id: caller and self.services.runs.may_start(caller, job_id),
             "may_kill": lambda run_id: caller and self.services.runs.may_kill(caller, run_id),
+            "has_hidden_upstream": lambda job_id: (
+                caller and self.services.jobs.checks.has_hidden_upstream(caller, job_id)
+            ),
             "csrf": caller.csrf if caller else "",
             "now": now,
             "pulse": Pulse(self.services.cluster.pulse(), now, is_public=visit.is_public),
@@ -257,13 +261,17 @@ def schedule_list(schedule: str | list[str]) -> list[str]:
     return [schedule] if isinstance(schedule, str) else list(schedule)
 
 
-def schedule_words(job: Mapping[str, Any]) -> str:
+@jinja2.pass_context
+def schedule_words(context: Context, job: Mapping[str, Any]) -> str:
     """Say a job's schedule in English; `H` is drawn from the job's id."""
     schedule = tuple(schedule_list(job["schedule"]))
     target = job.get("target", {})  # what is coming up has none
     on_boot = target.get("on_boot", False)
     if schedule == ("@manual",) and not on_boot and "after" in job:
-        return _upstream_words(job) if job["after"] else "No schedule (runs on demand)"
+        if job["after"]:
+            return _upstream_words(job)
+        is_hidden = context["has_hidden_upstream"](job["id"])
+        return "After a job that you cannot access" if is_hidden else "No schedule (runs on demand)"
     return _words(schedule, job["id"], on_boot=on_boot)
 
 
