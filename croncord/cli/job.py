@@ -163,7 +163,7 @@ def _last_run(job: dict[str, Any], now: datetime) -> str:
     if not run:
         return "-"
     when = words.relative(run.get("finished_at") or run["nominal_time"], now)
-    return f"{str(run['state']).replace('_', ' ')} {when}"
+    return f"{run.get('summary') or str(run['state']).replace('_', ' ')} {when}"
 
 
 async def show_job(client: Client, args: argparse.Namespace) -> None:

@@ -397,6 +397,7 @@ def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     jobs = cluster.get("troubled_jobs") or ()
     if not jobs:
         return
-    told = named([f"{job['job']} ({str(job['state']).replace('_', ' ')})" for job in jobs])
+    summaries = (job.get("summary") or str(job["state"]).replace("_", " ") for job in jobs)
+    told = named([f"{job['job']} ({text})" for job, text in zip(jobs, summaries, strict=True)])
     told += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
     yield HealthCheck("jobs", "warning", told, f"croncord job why {jobs[0]['job']}")

@@ -80,7 +80,7 @@ class JobResult(Value, frozen=True, kw_only=True):
     conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """By scope, the newest run that succeeded or is in `TROUBLES`."""
     dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
-    """By scope, the last run that was skipped unintentionally since the conclusive one finished."""
+    """By scope, the last run that was skipped or replaced unintentionally, after the conclusive one."""
     succeeded_at: datetime | None = None
     """When the job last finished successfully on all of its nodes."""
 
@@ -93,6 +93,12 @@ class JobResult(Value, frozen=True, kw_only=True):
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; empty without runs."""
         return describe_entries(self.latest.values()) if self.latest else ""
+
+    @property
+    def has_problems(self) -> bool:
+        """Whether any run in it failed or was dropped."""
+        entries = (*self.latest.values(), *self.conclusive.values())
+        return bool(self.dropped) or any(it.state in TROUBLES for it in entries)
 
     def failures(self, target: Target, nodes: Mapping[str, Node]) -> list[RunEntry]:
         """Return the runs in `TROUBLES` that no success on their node has followed."""
@@ -160,11 +166,15 @@ def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, No
         )
     if run.state is RunState.SUCCEEDED or run.state in TROUBLES:
         conclusive = _with_newer(conclusive, scope, entry, replaces=[""])
-        dropped = {key: it for key, it in dropped.items() if key not in ("", scope)}
+        dropped = {
+            key: it
+            for key, it in dropped.items()
+            if key not in ("", scope) or it.nominal_time > run.nominal_time
+        }
     else:
         if any(it.id == run.id for it in conclusive.values()):  # a lost run turned out to be killed
             conclusive = _without(conclusive, run.id)
-        if run.state is RunState.SKIPPED and run.reason not in _ON_PURPOSE:
+        if _is_dropped(run):
             dropped = dropped | {scope: entry}
     result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
     if conclusive.get(scope) is entry and _completes_success(result, entry, target, nodes):
@@ -173,6 +183,12 @@ def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, No
             result, succeeded_at=max(ended, result.succeeded_at or ended)
         )
     return result
+
+
+def _is_dropped(run: Run) -> bool:
+    if run.state is RunState.SKIPPED:
+        return run.reason not in _ON_PURPOSE
+    return run.reason is Reason.REPLACED
 
 
 def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, lane: str) -> dict[str, RunEntry]:

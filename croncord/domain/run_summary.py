@@ -1,19 +1,24 @@
-"""A run in short: what a strip of a job's last runs shows of it."""
+"""The summary of a run that a job's history strip needs."""
 
 from datetime import datetime
 from typing import TypedDict
 
+from croncord.domain.outcome import event_order
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run, milliseconds
 
 
 class RunSummary(TypedDict):
-    """Written as the API writes these fields. Read only: many pages show the same one."""
+    """Read only: many pages show the same one."""
 
     id: str
     state: str
     nominal_time: str
     duration_ms: int | None
+    target: str
+    shard_count: int
+    lane: str
+    order: tuple[datetime, bool, bool, int]
 
 
 def summary_of(run: Run) -> RunSummary:
@@ -23,6 +28,10 @@ def summary_of(run: Run) -> RunSummary:
         "state": str(run.state),
         "nominal_time": iso_utc(run.nominal_time),
         "duration_ms": ms_between(run.started_at, run.finished_at),
+        "target": run.target,
+        "shard_count": run.shard_count,
+        "lane": run.inherited.lane,
+        "order": event_order(run),
     }
 
 

@@ -4,13 +4,14 @@ The leader counts the rows of its ledger and has the text agreed on; from there 
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, time, timedelta
 from typing import Final
 
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.job_result import TROUBLES
 from croncord.domain.lifecycle import RunState
 from croncord.domain.notification import WEEKDAYS, ReportPlan
 from croncord.domain.run import Run
@@ -18,8 +19,10 @@ from croncord.domain.run_history import span
 from croncord.errors import CronCordError
 from croncord.ports import Ledger, RunFilter
 from croncord.schedule.zones import zone_info
+from croncord.state.failing_jobs import failure_of
 from croncord.state.notify_commands import SendReport
 from croncord.state.port import Replica
+from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)
 
@@ -31,9 +34,6 @@ _PAGE: Final = 300
 _LINES_MAX: Final = 40
 _LONGER: Final = 1.5
 _LONGER_SECONDS: Final = 10.0
-_WENT_WRONG: Final = frozenset(
-    {RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED}
-)
 
 
 class Tally(msgspec.Struct):
@@ -54,7 +54,7 @@ class Tally(msgspec.Struct):
     def add(self, row: Run) -> None:
         """Count a row; newer ones come first."""
         self.runs += 1
-        if row.state in _WENT_WRONG:
+        if row.state in TROUBLES:
             self.failed += 1
             self.last_failure = self.last_failure or row
         elif row.state is RunState.SUCCEEDED and row.started_at and row.finished_at:
@@ -75,16 +75,29 @@ def last_due(report: ReportPlan, now: datetime) -> datetime:
     return (due if due <= now else due - WEEK).astimezone(UTC)
 
 
-def words(week: Week, before: Week, until: datetime) -> str:
-    """Return the report: its first line says it all, the others by job."""
+def words(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()) -> str:
+    """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.failed for tally in week.values())
     counted = f"{_count(runs, 'run')} of {_count(len(week), 'job')}, {failed or 'none'} failed"
+    if failing:
+        counted += f", {_count(len(failing), 'job')} not recovered"
     lines = [f"weekly report up to {_time(until)}: {counted}"]
+    lines += _part("Not recovered", failing)
     lines += _part("Failed", _failures(week))
     lines += _part("Took longer than the week before", _longer(week, before))
     lines += _part("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
     return "\n".join(lines)
+
+
+def not_recovered(state: ClusterState, since: datetime) -> list[str]:
+    """Return a line for each job that is still failing, or whose runs are being dropped."""
+    lines = []
+    for job_id in state.watches:  # every failure opens an alert
+        job = state.jobs.get(job_id)
+        if job is not None and (failure := failure_of(state, job, state.result_of(job_id), since)):
+            lines.append(f"{job.name}: {failure.text}, {_time(failure.run.nominal_time)}")
+    return sorted(lines)
 
 
 def _failures(week: Week) -> Iterator[str]:
@@ -153,7 +166,7 @@ class WeeklyReport:
         if due <= rule.reported_at:
             return
         week, before = await self._week(due), await self._week(due - WEEK)
-        text = words(week, before, due)
+        text = words(week, before, due, not_recovered(self._replica.state, due - WEEK))
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)

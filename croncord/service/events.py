@@ -7,6 +7,7 @@ from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.run import Run
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
+from croncord.service.views import JobStates
 from croncord.state import commands
 from croncord.state.backfill_commands import Backfill
 from croncord.state.clock_commands import BeginLaterRuns
@@ -115,7 +116,12 @@ def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome)
         if run is not None:
             runs[run_id] = run
     runs |= {run.id: run for run in _opened(state, command, runs.values())}
-    yield from (_run_event(run) for run in runs.values())
+    job_states = {
+        job_id: JobStates(state, state.runs_of_job(job_id)).of(state.jobs[job_id])
+        for job_id in {run.job_id for run in runs.values()}
+        if job_id in state.jobs
+    }
+    yield from (_run_event(run, job_states.get(run.job_id)) for run in runs.values())
 
 
 def _opened(
@@ -163,7 +169,7 @@ def _touched(command: commands.AnyCommand) -> Iterable[str]:
             yield from (found.run_id for found in command.unusual)
 
 
-def _run_event(run: Run) -> Event:
+def _run_event(run: Run, job_state: str | None) -> Event:
     return {
         "kind": "run",
         "id": run.id,
@@ -172,4 +178,5 @@ def _run_event(run: Run) -> Event:
         "state": str(run.state),
         "node": run.node,
         "attempt": run.attempt,
+        "job_state": job_state,
     }

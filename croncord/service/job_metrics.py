@@ -5,8 +5,10 @@ from datetime import datetime
 from itertools import islice
 from typing import Final, NamedTuple
 
+from croncord.domain.job_result import RunEntry
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
+from croncord.domain.outcome import event_order
 from croncord.domain.run import Run
 from croncord.metrics import Family, gauge, gauges
 from croncord.ports import Ledger, RunFilter
@@ -20,10 +22,10 @@ LOOKUPS_MAX: Final = 50
 
 
 class _Known(NamedTuple):
-    """When a job succeeded last, as of its newest row then."""
+    """A job's last successful run, as of its newest run at that time."""
 
     newest: str
-    success_at: datetime | None
+    success: Run | None
 
 
 class JobMetrics:
@@ -40,12 +42,18 @@ class JobMetrics:
         shown = list(islice(_seen(state, caller), JOBS_MAX))
         self._known = {job.id: self._known[job.id] for job in shown if job.id in self._known}
         rows = {job.id: state.recent.get(job.id, ()) for job in shown}
+        results = {job.id: state.result_of(job.id) for job in shown}
+        failures = {job.id: results[job.id].failures(job.spec.target, state.nodes) for job in shown}
+        successes = {
+            job.id: results[job.id].succeeded_at or self._earlier_success(state, job.id)
+            for job in shown
+        }
         names = [(job, {"job_name": job.name}) for job in shown]
         yield gauges(
             "croncord_job_last_success_timestamp_seconds",
-            "Unix time at which the job's latest successful run finished; absent until the first "
-            "success",
-            [(name, _timestamp(self._success(job.id, rows[job.id]))) for job, name in names],
+            "Unix time at which the job last finished successfully on all of its nodes; absent until "
+            "the first success",
+            [(name, _timestamp(successes[job.id])) for job, name in names],
         )
         yield gauges(
             "croncord_job_last_duration_seconds",
@@ -54,8 +62,9 @@ class JobMetrics:
         )
         yield gauges(
             "croncord_job_consecutive_failures",
-            "Number of consecutive unsuccessful runs of the job, up to its latest run",
-            [(name, job.failures) for job, name in names],
+            "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
+            "number of nodes on which its latest run failed",
+            [(name, max(job.failures, _failed(failures[job.id]))) for job, name in names],
         )
         yield gauges(
             "croncord_job_paused",
@@ -69,28 +78,41 @@ class JobMetrics:
             max(0, total - len(shown)),
         )
 
-    def _success(self, job_id: str, rows: Sequence[Run]) -> datetime | None:
+    def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
+        """Return a last success from before feature level 4, which the job's result may lack."""
+        run = self._last_successful_run(job_id, state.recent.get(job_id, ()))
+        watch = state.watches.get(job_id)
+        if run is None or (run.shard_count > 1 and watch is not None and watch.trouble):
+            return None  # it says nothing about the other nodes
+        return run.finished_at
+
+    def _last_successful_run(self, job_id: str, rows: Sequence[Run]) -> Run | None:
         if not rows:
             return None
         known = self._known.get(job_id)
-        ends = [row.finished_at for row in rows if row.state is RunState.SUCCEEDED]
-        if ends:
-            success_at = ends[-1]
+        good = [row for row in rows if row.state is RunState.SUCCEEDED]
+        success: Run | None
+        if good:
+            success = good[-1]
         elif known is not None and any(row.id == known.newest for row in rows):
-            success_at = known.success_at
+            success = known.success
         elif self._lookups:
             self._lookups -= 1
             where = RunFilter(job_id=job_id, state=RunState.SUCCEEDED)
-            found = self._ledger.page(where, limit=1)
-            success_at = found[0].finished_at if found else None
+            success = next(iter(self._ledger.page(where, limit=1)), None)
         else:
-            return known.success_at if known else None
-        self._known[job_id] = _Known(rows[-1].id, success_at)
-        return success_at
+            return known.success if known else None
+        self._known[job_id] = _Known(rows[-1].id, success)
+        return success
 
 
 def _seen(state: ClusterState, caller: Caller) -> Iterator[Job]:
     return (job for job in state.jobs.values() if caller.may_job("read", job.spec.tags))
+
+
+def _failed(failures: Sequence[RunEntry]) -> int:
+    """Count as `Job.failures` does, which a success on another node resets."""
+    return sum(it.state is not RunState.MISSED for it in failures)
 
 
 def _timestamp(at: datetime | None) -> float | None:
@@ -98,7 +120,7 @@ def _timestamp(at: datetime | None) -> float | None:
 
 
 def _duration(rows: Sequence[Run]) -> float | None:
-    for row in reversed(rows):
+    for row in sorted(rows, key=lambda row: (row.nominal_time, event_order(row)), reverse=True):
         if row.started_at and row.finished_at:
             return (row.finished_at - row.started_at).total_seconds()
     return None

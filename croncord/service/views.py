@@ -12,9 +12,11 @@ from typing import Annotated, Any, Final, Self
 import msgspec
 
 from croncord.domain.fields import write_fields
+from croncord.domain.job_result import JobResult, describe_states
 from croncord.domain.level import drop_unset
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, script_sha256
+from croncord.domain.outcome import group_outcome
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import LogInfo, Run
 from croncord.domain.run_summary import ms_between
@@ -45,10 +47,16 @@ class View(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LastRun(View, frozen=True, kw_only=True):
-    """Summary of a job's latest finished run."""
+    """The outcome of a job's newest due time with a finished run.
+
+    If the job ran on several nodes, this is the run with the worst result, and `summary` is a text
+    such as "failed on 1 of 4 nodes". While the finished runs have all succeeded and other nodes
+    are still active, it is one of the active runs.
+    """
 
     id: str
     state: str
+    summary: str
     nominal_time: Time
     finished_at: Time | None
     exit_code: int | None
@@ -286,14 +294,14 @@ class JobStates:
 
     def __init__(self, state: ClusterState, runs: Iterable[Run] | None = None) -> None:
         """Take the state, and the open runs if not all of them matter."""
-        self._recent = state.recent
+        self._state = state
         self._busy = _busy_jobs(state.open_runs.values() if runs is None else runs)
 
     def of(self, job: Job) -> str:
         """Return `paused`, `running`, `waiting`, or the state of the last run."""
         if job.spec.paused:
             return "paused"
-        return self._busy.get(job.id) or _last_state(self._recent.get(job.id))
+        return self._busy.get(job.id) or _last_state(self._state, job.id)
 
 
 def _busy_jobs(open_runs: Iterable[Run]) -> dict[str, str]:
@@ -305,8 +313,20 @@ def _busy_jobs(open_runs: Iterable[Run]) -> dict[str, str]:
     return busy
 
 
-def _last_state(recent: Sequence[Run] | None) -> str:
-    return str(recent[-1].state) if recent else "waiting"
+def _last_state(state: ClusterState, job_id: str) -> str:
+    return state.last_state(job_id) or "waiting"
+
+
+def _last_run(result: JobResult, active: Iterable[Run]) -> LastRun | None:
+    worst = result.worst
+    if worst is None:
+        return None
+    others = [run for run in active if run.target and run.nominal_time == worst.nominal_time]
+    if worst.state is not RunState.SUCCEEDED or not others:
+        return LastRun.of(worst, summary=result.text)
+    group = group_outcome(others)
+    summary = describe_states([run.state for run in others], group.run.shard_count)
+    return LastRun.of(group.run, summary=summary)
 
 
 def count_states(state: ClusterState) -> dict[str, int]:
@@ -316,7 +336,7 @@ def count_states(state: ClusterState) -> dict[str, int]:
     busy = _busy_jobs(state.open_runs.values()) | dict.fromkeys(state.paused_jobs, "paused")
     job_ids = [job_id for job_id in busy if job_id in state.jobs]
     counts.update(busy[job_id] for job_id in job_ids)
-    counts -= Counter(_last_state(state.recent.get(job_id)) for job_id in job_ids)
+    counts -= Counter(_last_state(state, job_id) for job_id in job_ids)
     return dict(counts)
 
 
@@ -340,13 +360,12 @@ def facts_json(
     job: Job, state: ClusterState, *, next_run: datetime | None, where: PlacementView | None = None
 ) -> Json:
     """Return what the cluster adds to a job's definition; answers have them side by side."""
-    recent = state.recent.get(job.id, ())
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
     facts = JobFacts.of(
         job,
         state=JobStates(state, runs).of(job),
         next_run=iso(min(filter(None, (next_run, asked_for(state, job))), default=None)),
-        last_run=LastRun.of(recent[-1]) if recent else None,
+        last_run=_last_run(state.result_of(job.id), runs),
         running=len(runs),
         script_sha256=script_sha256(job.spec.script),
         script_bytes=len(job.spec.script.encode()),

@@ -140,6 +140,11 @@ def job_state(job: Mapping[str, Any]) -> str:
     return "pending" if job["running"] else "not_run"
 
 
+def extent(state: str, summary: str) -> str:
+    """Return what a summary adds to the state's badge, such as "on 1 of 4 nodes"."""
+    return summary.removeprefix(state.replace("_", " ")).strip()
+
+
 def reason_words(reason: str | None) -> str:
     """Say a reason as half a sentence; empty for none."""
     return REASONS.get(reason, reason.replace("_", " ")) if reason else ""

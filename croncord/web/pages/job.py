@@ -11,6 +11,7 @@ from croncord.web import auth, charts, format  # noqa: A004  # the module's name
 from croncord.web.durations import durations
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.history import history
 from croncord.web.pages.run_with import needs_values
 from croncord.web.query import address, job_path, local_path
 
@@ -41,7 +42,8 @@ class JobPage:
         page = job_path(job["name"], job["id"])
         if request.match_info["job"] != unquote(page.removeprefix("/jobs/")):
             raise web.HTTPSeeOther(page)
-        rows = (await self._frame.services.runs.recent(caller, [job["id"]], _STRIP))[job["id"]]
+        runs = (await self._frame.services.runs.recent(caller, [job["id"]], _STRIP))[job["id"]]
+        rows = await history(self._frame.services, caller, job["id"], runs, _STRIP)
         newest = await self._frame.services.runs.list(
             caller, job=job["id"], skipped="series", limit=_SHOWN, stale=True
         )
@@ -61,7 +63,7 @@ class JobPage:
             "strip_width": places * charts.STEP - charts.GAP,
             "shown": newest["items"],
             "skipped": newest["skipped"],
-            "more": len(rows) > _SHOWN,
+            "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
             "told": (await self._frame.services.notifications.list(caller, job=job["id"], limit=5))[
                 "items"

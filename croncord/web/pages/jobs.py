@@ -13,6 +13,7 @@ from croncord.service.views import Json
 from croncord.web import auth, charts
 from croncord.web.durations import usual
 from croncord.web.pages.frame import Choices, Frame
+from croncord.web.pages.history import history
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.saved_views import views_of
 from croncord.web.query import (
@@ -60,10 +61,15 @@ class JobList:
             problem = error.message
         ids = [job["id"] for job in answer["items"]]
         recent = await self._frame.services.runs.recent(caller, ids, _STRIP) if ids else {}
+        strips = {
+            job_id: await history(self._frame.services, caller, job_id, runs, _STRIP)
+            for job_id, runs in recent.items()
+        }
         choices = self._frame.choices(request)
         context = {
             "jobs": [
-                _row(job, recent.get(job["id"], ()), caller, choices) for job in answer["items"]
+                _row(job, recent.get(job["id"], ()), strips.get(job["id"], ()), caller, choices)
+                for job in answer["items"]
             ],
             "total": answer["total"],
             "search": search,
@@ -95,12 +101,18 @@ class JobList:
         return found
 
 
-def _row(job: Json, recent: Sequence[RunSummary], caller: Caller, choices: Choices) -> Json:
+def _row(
+    job: Json,
+    recent: Sequence[RunSummary],
+    strip: Sequence[RunSummary],
+    caller: Caller,
+    choices: Choices,
+) -> Json:
     """Return a job with all that its row shows: calls from a template are slow."""
     return job | {
         "at": job_path(job["name"], job["id"]),
         "zone": choices.zone_for(job["timezone"]),
-        "strip": charts.strip(recent),
+        "strip": charts.strip(strip),
         "takes": usual(recent),
         "running_now": [row for row in recent if row["state"] == "running"],
         "may_run": caller.may_job("run", job["tags"]),

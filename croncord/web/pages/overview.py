@@ -7,17 +7,20 @@ from typing import Any
 from aiohttp import web
 
 from croncord.domain.health import voters_in
+from croncord.domain.job_result import TROUBLES
 from croncord.schedule import zone_info
-from croncord.service.job_troubles import FOR, TROUBLES
+from croncord.service.job_troubles import FOR
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.durations import usual
 from croncord.web.format import instant, stamp
+from croncord.web.pages.attention import attention
 from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
+from croncord.web.pages.history import history
 
 _LIMIT = 200
-_RUNNING, _LATEST = 8, 8
+_RUNNING, _LATEST, _STRIP = 8, 8, 30
 _LOOKED_AT = 50
 """Jobs looked at for the latest runs: those that are paused or closed have ticks all the time."""
 
@@ -50,10 +53,10 @@ class Overview:
         soonest = [*coming["seldom"], *(job for pace in coming["often"] for job in pace["jobs"])]
         newest = await services.jobs.list(caller, sort="-last_run", limit=_LOOKED_AT, stale=True)
         latest = [job for job in newest["items"] if _has_run(job)][:_LATEST]
-        troubles = by_job(failures)
+        failed = by_job(failures)
         shown = [run["job_id"] for run in running["items"][:_RUNNING]]
         shown += [job["id"] for job in latest]
-        recent = await services.runs.recent(caller, dict.fromkeys(shown))
+        recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         cluster = await services.cluster.show(caller, stale=True)
         unwell = services.cluster.troubles.ids(caller)
         voters = voters_in(cluster)
@@ -78,18 +81,18 @@ class Overview:
                 (run, services.approvals.may_approve(caller, run["id"]))
                 for run in services.approvals.waiting(caller)
             ],
-            "troubles": [it for it in troubles if it["run"]["job_id"] in unwell],
-            "recovered": [it for it in troubles if it["run"]["job_id"] not in unwell],
-            "startable": {
-                it["run"]["id"]
-                for it in troubles
-                if services.runs.may_start(caller, it["run"]["job_id"])
-            },
+            "troubles": attention(services, caller, failed),
+            "troubled_jobs": len(unwell),
+            "failed_runs": sum(it["count"] for it in failed.values()),
+            "recovered": [it for job_id, it in failed.items() if job_id not in unwell],
             "next_job": min(soonest, key=lambda job: str(job["at"]), default=None),
             "coming": coming,
             "jobs_total": jobs_total,
             "latest": latest,
-            "recent": recent,
+            "strips": {
+                job_id: await history(services, caller, job_id, rows, _STRIP)
+                for job_id, rows in recent.items()
+            },
             "first_steps": await first_steps(
                 services,
                 caller,
@@ -148,14 +151,16 @@ def now_at(past: Mapping[str, Any], now: datetime) -> float:
     return round((now - since).total_seconds() / 60 / float(past["step_minutes"]) * 10, 2)
 
 
-def by_job(failures: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Group failures by job: the newest run of each and how many there were, newest first."""
+def by_job(failures: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Group failures by job id: the newest run of each and how many there were, newest first."""
     groups: dict[str, dict[str, Any]] = {}
-    for run in sorted(failures, key=lambda run: str(run["id"]), reverse=True):
+    for run in sorted(
+        failures, key=lambda run: (run["nominal_time"], run["decided_at"]), reverse=True
+    ):
         group = groups.setdefault(run["job_id"], {"run": run, "count": 0, "since": ""})
         group["count"] += 1
         group["since"] = run["nominal_time"]
-    return list(groups.values())
+    return groups
 
 
 def fullest_disk(nodes: list[dict[str, Any]]) -> tuple[float, str] | None:

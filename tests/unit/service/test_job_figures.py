@@ -59,6 +59,7 @@ async def test_the_ledger_is_asked_about_so_many_jobs_per_page(office, monkeypat
         await office.ran(name, state="succeeded")
         for _ in range(5):
             await office.ran(name, state="failed")
+    office.replica.state.results.clear()  # as after an upgrade
     known = [
         sum("last_success_timestamp_seconds" in name for name, _ in figures(office))
         for _ in range(3)

@@ -1,0 +1,44 @@
+"""Reading from the state whether a job needs attention, and because of which run."""
+
+from datetime import datetime
+from typing import NamedTuple
+
+from croncord.domain.job_result import (
+    JobResult,
+    RunEntry,
+    describe_entries,
+    is_current_scope,
+    worst_entry,
+)
+from croncord.domain.model import Job
+from croncord.state.state import ClusterState
+
+
+class Failure(NamedTuple):
+    """Why a job needs attention."""
+
+    run: RunEntry
+    text: str
+    """For example "failed on 1 of 4 nodes"."""
+
+
+def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime) -> Failure | None:
+    """Return what the job has not recovered from: a failure after `since`, or dropped runs at any time."""
+    failures = result.failures(job.spec.target, state.nodes)
+    entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
+    entries = entries or _dropped(state, job, result)
+    worst = worst_entry(entries)
+    return None if worst is None else Failure(worst, describe_entries(entries))
+
+
+def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
+    """Return the unintended skips that caused an alert. Nothing is expected of a paused job."""
+    watch = state.watches.get(job.id)
+    if watch is None or job.spec.paused or state.level < 4:
+        return []
+    return [
+        entry
+        for scope, entry in result.dropped.items()
+        if (watch.trouble.get(scope) == "missed" or scope in watch.skipping)
+        and is_current_scope(scope, job.spec.target, state.nodes)
+    ]

@@ -1,0 +1,72 @@
+"""The jobs under "Needs attention" on the overview, each with the workflow that it blocks."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from croncord.domain.lifecycle import Reason
+from croncord.domain.outcome import StepOutcome
+from croncord.errors import NotFound
+from croncord.service.caller import Caller
+from croncord.service.job_troubles import TroubledJob
+from croncord.service.lookup import sees_job_id
+from croncord.service.services import Services
+from croncord.service.views import Json, run_json
+from croncord.state.state import join_names
+
+_SHOWN = 10
+
+
+class Workflow(NamedTuple):
+    """The workflow of a failed step, as far as the user may see it."""
+
+    name: str
+    """The name of its first job."""
+    blocked: str
+    """The names of the steps that have yet to run; empty for none."""
+
+
+class Attention(NamedTuple):
+    """One job that needs attention."""
+
+    job: TroubledJob
+    run: Json | None
+    """None if retention has deleted the record."""
+    failures: Mapping[str, Any] | None
+    """The job's failed runs in the last 24 hours: `count` and `since`."""
+    workflow: Workflow | None
+    may_start: bool
+
+
+def attention(
+    services: Services, caller: Caller, failures: Mapping[str, Mapping[str, Any]]
+) -> list[Attention]:
+    """Return the newest jobs that need attention; `failures` is by job id."""
+    found = []
+    for job in services.cluster.troubles.of(caller)[:_SHOWN]:
+        try:
+            run = run_json(services.runs.row(services.replica.state, caller, job.run))
+        except NotFound:
+            found.append(Attention(job, None, None, None, may_start=False))
+            continue
+        may_start = services.runs.may_start(caller, job.job_id)
+        workflow = _workflow(services, caller, run)
+        found.append(Attention(job, run, failures.get(job.job_id), workflow, may_start))
+    return found
+
+
+def _workflow(services: Services, caller: Caller, run: Json) -> Workflow | None:
+    state = services.replica.state
+    if not (run["upstream"] or state.jobs_after(state.jobs[run["job_id"]].name)):
+        return None
+    steps = services.flows.workflow(run["id"]).steps
+    seen = [step for step in steps if sees_job_id(state, caller, step.job_id)]
+    if len(seen) < 2:
+        return None
+    blocked = (step.job for step in seen if step.job_id != run["job_id"] and _is_blocked(step))
+    return Workflow(seen[0].job, join_names(blocked))
+
+
+def _is_blocked(step: StepOutcome) -> bool:
+    if step.group is None:
+        return step.result != "not_needed"
+    return step.group.run.reason is Reason.DEPENDENCY_FAILED

@@ -1,0 +1,48 @@
+"""The rows of a job's history strip: one per due time, with the worst result of its nodes."""
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from croncord.domain.job_result import worst_state
+from croncord.domain.lifecycle import OPEN_STATES, RunState
+from croncord.domain.preview import iso_utc
+from croncord.domain.run_summary import RunSummary
+from croncord.service.caller import Caller
+from croncord.service.services import Services
+
+_RUNS_MAX = 600
+"""The most runs that are read for one strip. A job on many nodes gets a shorter strip."""
+
+
+async def history(
+    services: Services, caller: Caller, job_id: str, recent: Sequence[RunSummary], length: int
+) -> Sequence[RunSummary]:
+    """Return at most `length` rows, newest first. `recent` are the job's last `length` runs."""
+    if len({row["nominal_time"] for row in recent}) == len(recent):
+        return recent
+    limit = min(length * max(row["shard_count"] for row in recent), _RUNS_MAX)
+    if len(recent) == length < limit:
+        recent = (await services.runs.recent(caller, [job_id], limit)).get(job_id, ())
+    groups = [list(runs) for _, runs in groupby(recent, key=lambda row: row["nominal_time"])]
+    if len(recent) >= limit and len(groups) > 1 and len(groups[-1]) < groups[-1][0]["shard_count"]:
+        groups.pop()  # the nodes that were cut off may be those that failed
+    rows = [_deciding_run(runs) for runs in groups[:length]]
+    if len(groups) == 1 and len(recent) >= limit and rows[0]["state"] not in OPEN_STATES:
+        # There may be more nodes than were read.
+        worst = services.replica.state.result_of(job_id).worst
+        if worst is not None and rows[0]["nominal_time"] == iso_utc(worst.nominal_time):
+            rows[0] = {**rows[0], "id": worst.id, "state": str(worst.state)}
+    return rows
+
+
+def _deciding_run(runs: Sequence[RunSummary]) -> RunSummary:
+    """Return the worst of the newest run of each node, as `croncord.domain.outcome` does."""
+    lanes: dict[str, dict[str, RunSummary]] = {}
+    for run in sorted(runs, key=lambda run: run["order"]):
+        lane = lanes.setdefault(run["lane"], {})
+        if not run["target"] or "" in lane:
+            lane.clear()
+        lane[run["target"]] = run
+    current = [run for lane in lanes.values() for run in lane.values()]
+    state = worst_state(RunState(run["state"]) for run in current)
+    return next(run for run in current if run["state"] == state)
