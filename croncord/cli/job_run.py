@@ -14,9 +14,10 @@ from croncord.cli.jobfile import is_job_file, read_jobs
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.run import summary
+from croncord.cli.run_flow import report_workflow
 from croncord.cli.run_log import follow_run
 from croncord.cli.run_start import start
-from croncord.cli.wait_for_run import succeeded, wait_until_ended
+from croncord.cli.wait_for_run import outcome_of, succeeded, wait_for_all_nodes, wait_until_ended
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError
@@ -79,6 +80,7 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         "start a manual run of a job, now or at a later time",
         example=(
             "croncord job run backup --wait\n"
+            "croncord job run extract --wait-workflow\n"
             "croncord job run restore --param CUSTOMER=4711 --wait\n"
             "croncord job run restore --param CUSTOMER=4711 --at 2027-01-31T22:00\n"
             "croncord job run load --param REPORT=@/tmp/report.csv\n"
@@ -89,7 +91,12 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
     run.add_argument(
         "--wait",
         action="store_true",
-        help="wait until the run finishes; exits with 1 if it did not succeed",
+        help="wait until the run finishes on all of its nodes; exits with 1 unless it succeeded on all of them",
+    )
+    run.add_argument(
+        "--wait-workflow",
+        action="store_true",
+        help="also wait for all downstream jobs; exits with 1 unless the whole workflow succeeded",
     )
     run.add_argument("--follow", action="store_true", help="like --wait, and also stream the logs")
     run.add_argument(
@@ -127,7 +134,7 @@ async def run_job(client: Client, args: argparse.Namespace) -> int:
     """Start a run; returns 1 when it was waited for and did not succeed."""
     run = await start(client, path_of("jobs", args.job, "run"), _wish(args), job=args.job)
     waits = _waits(run)
-    if not args.wait and not args.follow:
+    if not (args.wait or args.wait_workflow or args.follow):
         if args.json:
             say_json(run)
         else:
@@ -137,15 +144,41 @@ async def run_job(client: Client, args: argparse.Namespace) -> int:
         note(waits)
     if args.follow:
         note(f"Run {run['id']} of {words.cell(run['job'])}:")
-        await follow_run(client, run)
-    run = await wait_until_ended(client, run["id"])
+        await _follow_all_nodes(client, run)
+    if args.wait_workflow:
+        return await report_workflow(client, run["id"], as_json=args.json, quiet=args.follow)
+    run = await wait_for_all_nodes(client, run["id"])
     if args.json and not args.follow:
         say_json(run)
-    elif args.follow:
-        note(summary(run))
     else:
-        say(summary(run))
+        for line in _result_lines(run):
+            (note if args.follow else say)(line)
     return 0 if succeeded(run) else 1
+
+
+async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
+    """Print the logs of a run, and then those of the job's other nodes, one node at a time."""
+    await follow_run(client, run)
+    outcome = await outcome_of(client, await wait_until_ended(client, run["id"]))
+    for other in outcome["runs"]:
+        if other["id"] != run["id"]:
+            note(f"Run {other['id']} on {words.cell(other['node'])}:")
+            await follow_run(client, {"id": other["id"], "attempt": 1})
+
+
+def _result_lines(run: dict[str, Any]) -> list[str]:
+    """Describe a finished run; for several nodes, name each one on which it did not succeed."""
+    outcome = run["outcome"]
+    if len(outcome["runs"]) == 1:
+        return [summary(run)]
+    return [
+        f"{words.cell(run['job'])} {outcome['summary']}.",
+        *(
+            f"  {words.cell(it['node'])}: {it['state'].replace('_', ' ')}, run {it['id']}"
+            for it in outcome["runs"]
+            if not succeeded(it)
+        ),
+    ]
 
 
 def add_verb_try(verbs: Verbs[Any]) -> None:

@@ -1,4 +1,4 @@
-"""`croncord run workflow` and `continue`: what one trigger set off, and going on from what failed in it."""
+"""`croncord run workflow` and `continue`: show a workflow, wait for it, and retry it from a step."""
 
 import argparse
 from typing import Any
@@ -6,9 +6,10 @@ from typing import Any
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
-from croncord.cli.output import Column, say, say_json, say_table, state_colour
+from croncord.cli.output import Column, note, say, say_json, say_table, state_colour
 from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
 from croncord.cli.run_start import start
+from croncord.cli.wait_for_workflow import wait_for_workflow
 from croncord.cli.wire import path_of
 
 
@@ -22,6 +23,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         example="croncord run workflow 06kh1v7qbs8n2g5m9k3d0r4c",
     )
     flow.add_argument("run", metavar="RUN", help="run ID")
+    add_wait_option(flow)
     add_old_name(verbs, "flow", of="workflow")
     go_on = add_verb(
         verbs,
@@ -31,6 +33,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
     go_on.add_argument("run", metavar="RUN", help="run ID")
+    add_wait_option(go_on)
     go_on.add_argument(
         "--param",
         action="append",
@@ -48,12 +51,61 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
     )
 
 
-async def show_flow(client: Client, args: argparse.Namespace) -> None:
-    """Print the parts of a flow, each after those that it waits for."""
+def add_wait_option(parser: argparse.ArgumentParser) -> None:
+    """Add `--wait`, which waits for a whole workflow."""
+    parser.add_argument(
+        "--wait",
+        action="store_true",
+        help="wait until the workflow finishes; exits with 1 unless the whole workflow succeeded",
+    )
+
+
+async def show_flow(client: Client, args: argparse.Namespace) -> int:
+    """Print the steps of a workflow; with `--wait`, once it has finished."""
+    if args.wait:
+        return await report_workflow(client, args.run, as_json=args.json)
     flow = await client.get(path_of("flows", args.run))
     if args.json:
         say_json(flow)
-        return
+    else:
+        _say_steps(flow)
+    return 0
+
+
+async def report_workflow(
+    client: Client, run_id: str, *, as_json: bool, quiet: bool = False
+) -> int:
+    """Wait for the workflow of a run, print its result, and return the exit status.
+
+    `quiet` leaves standard output to the logs.
+    """
+    flow = await wait_for_workflow(client, run_id)
+    result = f"Workflow {flow['outcome']}: {words.printable(flow['summary'])}."
+    if quiet:
+        note(result)
+    elif as_json:
+        say_json(flow)
+    else:
+        _say_steps(flow)
+        say(result)
+    return 0 if flow["outcome"] == "succeeded" else 1
+
+
+async def report_retry(
+    client: Client, args: argparse.Namespace, run: dict[str, Any], message: str
+) -> int:
+    """Print a new run of a workflow step, or with `--wait` the result of its workflow."""
+    if args.wait:
+        note(message)
+        return await report_workflow(client, run["id"], as_json=args.json)
+    if args.json:
+        say_json(run)
+    else:
+        say(message)
+    return 0
+
+
+def _say_steps(flow: dict[str, Any]) -> None:
     rows = [
         {**part, **(run or {}), "told": _told(part, run)}
         for part in flow["parts"]
@@ -89,16 +141,14 @@ def _told(part: dict[str, Any], run: dict[str, Any] | None) -> str:
     return ": ".join(filter(None, (reason, ended, last_line)))
 
 
-async def continue_flow(client: Client, args: argparse.Namespace) -> None:
-    """Go on from a run."""
+async def continue_flow(client: Client, args: argparse.Namespace) -> int:
+    """Retry a workflow from a run."""
     body: dict[str, Any] = {"parameters": dict(args.param)}
     if args.env is not None:
         body["environment"] = dict(args.env)
     failed = await client.get(path_of("runs", args.run)) if args.param else {"job_id": ""}
     run = await start(client, path_of("runs", args.run, "continue"), body, job=failed["job_id"])
-    if args.json:
-        say_json(run)
-    else:
-        say(
-            f"Retrying {words.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
-        )
+    message = (
+        f"Retrying {words.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
+    )
+    return await report_retry(client, args, run, message)
