@@ -129,7 +129,7 @@ class Services:
         )
         self.trials = TrialService(state_client, self.runs, patterns)
         self.addresses = JobAddressService(state_client, self.access, self.jobs, self.runs)
-        self.pings = PingService(state_client, self.addresses)
+        self.pings = PingService(state_client, self.addresses, logs, name)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)
         reader = CalendarReader()
