@@ -113,6 +113,8 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
     term = run.decided_term or None
     if run.trigger in (Trigger.MANUAL, Trigger.BACKFILL, Trigger.TRIAL):
         return Step(at=run.decided_at, text=f"{actor(run.by or run.decided_by)} requested the run.")
+    if run.trigger is Trigger.ELSEWHERE and run.state is RunState.TIMED_OUT:
+        return Step(at=run.nominal_time, text=f"{actor(run.by)} reported the start.")
     if run.trigger is Trigger.ELSEWHERE:
         return Step(at=run.decided_at, text=f"{actor(run.by)} reported the result.")
     if run.trigger is Trigger.AFTER:

@@ -10,6 +10,7 @@ from croncord.domain.credentials import JobAddress
 from croncord.domain.external_runs import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
 from croncord.domain.model import Dependency, Notify
 from croncord.domain.notification_text import link_to
+from croncord.domain.run_history import explain_run
 from croncord.notify.external_runs import ping_url_checks
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 from croncord.state.commands import DeleteJob, ReportRun
@@ -111,6 +112,9 @@ async def test_the_default_timeout_applies_and_the_notification_has_the_last_mes
         "timed_out",
         "copying table 7",
     )
+    explanation = " ".join(step.text for step in explain_run(records(stage)[0], None))
+    assert "reported the start" in explanation
+    assert "reported the result" not in explanation
 
 
 @pytest.mark.parametrize("rids", [("", ""), ("a", "b")])

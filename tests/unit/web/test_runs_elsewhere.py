@@ -1,14 +1,18 @@
 """A job that runs outside of the cluster reports by a secret address: rows, trouble, silence."""
 
+import asyncio
 from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
 from sample_services import Office, fast_directory
+from waiting import eventually
 from web_clients import door_to
 
 from croncord.clock import ManualClock
 from croncord.domain.notify_rules import is_overdue
+from croncord.errors import StoreError
+from croncord.service.pings import BODY_BYTES_MAX
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 
@@ -89,7 +93,7 @@ async def test_silence_is_noticed_and_ends_with_the_next_success(door):
     assert not overdue()
 
 
-@pytest.mark.parametrize("event", ["/256", "/-1", "/done", "/%F0%9F%98%80", "/1.0"])
+@pytest.mark.parametrize("event", ["/4294967296", "/-2147483649", "/done", "/%F0%9F%98%80", "/1.0"])
 async def test_another_word_is_refused(door, event):
     path = await make(door)
     assert await say(door, path, event) == 422
@@ -114,3 +118,165 @@ async def test_its_page_and_its_reasons_can_be_read(door):
     text = " ".join(step["text"] for step in told["sentences"])
     assert "address:host reported the result" in text
     assert "None" not in text
+
+
+async def log_of(door, run):
+    answer = await door.ask("GET", f"/api/v1/runs/{run['id']}/log")
+    assert answer.status == 200
+    return await answer.read()
+
+
+@pytest.mark.parametrize(
+    ("method", "ending", "state", "exit_code"),
+    [
+        ("GET", "", "succeeded", None),
+        ("HEAD", "", "succeeded", None),
+        ("GET", "/", "succeeded", None),
+        ("POST", "/", "succeeded", None),
+        ("POST", "?create=1&other=x&other=y", "succeeded", None),
+        ("POST", "/0?rid=728b3763-ea80-4113-9fc0-f49b3adf226a", "succeeded", 0),
+        ("POST", "/fail", "failed", None),
+        ("HEAD", "/fail", "failed", None),
+        ("GET", "/fail/", "failed", None),
+        ("POST", "/256", "failed", 256),
+        ("POST", "/-1", "failed", -1),
+        ("POST", "/3221225477", "failed", 3221225477),
+        ("GET", "/-1073741819", "failed", -1073741819),
+    ],
+)
+async def test_requests_of_healthchecks_clients_get_200(door, method, ending, state, exit_code):
+    answer = await door.ask(method, await make(door) + ending, role=None)
+    assert (answer.status, await answer.text()) == (200, "" if method == "HEAD" else "OK")
+    assert answer.headers["Cache-Control"] == "no-store"
+    assert answer.headers["Ping-Body-Limit"] == str(BODY_BYTES_MAX)
+    assert [(row["state"], row["exit_code"]) for row in await rows(door)] == [(state, exit_code)]
+
+
+async def test_overlapping_runs_get_their_own_durations_and_repeated_pings_count_once(door):
+    path = await make(door)
+    for event in ("start?rid=a", "start?rid=b", "start?rid=a", "0?rid=a", "0?rid=a", "3?rid=b"):
+        await say(door, path, f"/{event}")
+        await door.office.clock.advance(10)
+    await say(door, path, "/fail?rid=b")
+    found = [(row["state"], row["duration_ms"]) for row in await rows(door)]
+    assert found == [("failed", 40_000), ("succeeded", 30_000)]
+    assert len(await rows(door, "after")) == 2
+
+
+async def test_a_reused_run_id_loses_no_result(door):
+    path = await make(door)
+    for pause, event in ((0, "0"), (1, "1"), (3600, "1"), (1, "start"), (1, "1")):
+        await door.office.clock.advance(pause)
+        await say(door, path, f"/{event}?rid=host")
+    assert [row["state"] for row in await rows(door)] == ["failed"] * 3 + ["succeeded"]
+
+
+async def test_results_in_the_same_millisecond_are_separate_runs(door):
+    path = await make(door)
+    await asyncio.gather(say(door, path, "/0"), say(door, path, "/1"))
+    assert sorted(row["state"] for row in await rows(door)) == ["failed", "succeeded"]
+
+
+@pytest.mark.parametrize(
+    "content_type",
+    ["text/plain", "application/json", "application/x-www-form-urlencoded", "multipart/form-data"],
+)
+async def test_the_body_becomes_the_log(door, content_type):
+    path, body = await make(door), b"dumping \xff\nERROR: disk full\n"
+    await door.ask(
+        "POST", f"{path}/1", role=None, data=body, headers={"Content-Type": content_type}
+    )
+    (row,) = await rows(door)
+    assert await log_of(door, row) == body
+    assert (row["log"]["bytes"], row["log"]["complete"]) == (len(body), True)
+    assert row["excerpt"].endswith("\nERROR: disk full")
+    found = await door.get("/api/v1/logs/search", params={"q": "disk full"})
+    assert len(found["items"]) == 1
+
+
+async def test_messages_precede_the_body_in_the_log_of_their_run(door):
+    path = await make(door)
+    for event, text in (
+        ("log", "early"),
+        ("start?rid=a", "begin a"),
+        ("start?rid=b", ""),
+        ("log?rid=b", "half of b"),
+        ("log?rid=a", "half of a\n"),
+        ("0?rid=a", f"+ curl {path}"),
+        ("0?rid=b", ""),
+    ):
+        await door.office.clock.advance(1)
+        assert (await door.ask("POST", f"{path}/{event}", role=None, data=text)).status == 200
+    masked = path.rpartition("/")[0] + "/***"
+    assert [(await log_of(door, row)).decode() for row in await rows(door)] == [
+        "half of b\n",
+        f"early\nbegin a\nhalf of a\n+ curl {masked}",
+    ]
+
+
+async def test_a_run_that_many_newer_runs_overtook_gets_its_log(door):
+    path = await make(door)
+    await say(door, path, "/start?rid=slow")
+    for _ in range(6):
+        await door.office.clock.advance(1)
+        await say(door, path)
+    await door.ask("POST", f"{path}/0?rid=slow", role=None, data="done")
+    assert await log_of(door, (await rows(door))[-1]) == b"done"
+
+
+async def test_the_end_of_a_large_body_is_kept(door):
+    path, body = await make(door), b"x" * 3 * BODY_BYTES_MAX + b"\nlast line\n"
+    assert (await door.ask("POST", f"{path}/1", role=None, data=body)).status == 204
+    (row,) = await rows(door)
+    assert await log_of(door, row) == body[-BODY_BYTES_MAX:]
+    assert row["log"]["truncated_bytes"] == len(body) - BODY_BYTES_MAX
+
+
+async def test_a_body_that_cannot_be_decompressed_does_not_lose_the_ping(door):
+    path, headers = await make(door), {"Content-Encoding": "gzip", "Connection": "close"}
+    await door.ask("POST", f"{path}/1", role=None, data=b"not gzip", headers=headers)
+    assert [row["state"] for row in await rows(door)] == ["failed"]
+
+
+async def test_a_sender_that_disconnects_during_the_body_does_not_lose_the_ping(door):
+    path, server = await make(door), door.client.server
+    _, writer = await asyncio.open_connection(server.host, server.port)
+    writer.write(
+        f"POST {path}/1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n\r\nhalf".encode()
+    )
+    writer.close()
+    await writer.wait_closed()
+    state = door.office.replica.state
+    (run,) = await eventually(lambda: state.recent.get(state.job_named("dump").id))
+    assert run.state == "failed"
+
+
+async def test_a_failing_log_store_does_not_lose_the_ping(door, monkeypatch):
+    async def fail(*_args, **_options):
+        raise StoreError("the disk is full")
+
+    path = await make(door)
+    monkeypatch.setattr(door.office.logs, "open", fail)
+    assert (await door.ask("POST", f"{path}/1", role=None, data="no space")).status == 204
+    (row,) = await rows(door)
+    assert (row["state"], row["excerpt"], await log_of(door, row)) == ("failed", "no space", b"")
+
+
+async def test_below_level_4_results_are_recorded_without_bodies_and_run_ids(door):
+    path, state = await make(door), door.office.replica.state
+    state.level = 3
+    for event in ("start", "log", "3221225477"):
+        await door.office.clock.advance(1)
+        assert (await door.ask("POST", f"{path}/{event}?rid=a", role=None, data="x")).status == 200
+    (row,) = await rows(door)
+    assert (row["exit_code"], row["duration_ms"], row["log"]["bytes"]) == (3221225477, 2000, 0)
+    assert not state.external_runs
+
+
+async def test_the_daemon_log_does_not_contain_the_key(door, caplog):
+    path = await make(door)
+    caplog.set_level("INFO", logger="croncord")
+    for method, ending in (("GET", "/"), ("HEAD", "/fail?rid=a"), ("GET", "/x"), ("PUT", "")):
+        await door.ask(method, path + ending, role=None)
+    assert caplog.text.count("/api/v1/ping/") == 4
+    assert path.rpartition("/")[2] not in caplog.text
