@@ -9,6 +9,7 @@ from typing import Any
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
+from croncord.cli.job_checks import note_warnings, with_warnings
 from croncord.cli.job_fields import read_script
 from croncord.cli.jobfile import is_job_file, read_jobs
 from croncord.cli.output import note, say, say_json
@@ -48,6 +49,7 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
 async def tell_why(client: Client, args: argparse.Namespace) -> None:
     """Print the answer: the tick's story when a time was asked for, then now and next."""
     told = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
+    told = await with_warnings(client, told, told["job_id"])
     if args.json:
         say_json(told)
         return
@@ -59,6 +61,7 @@ async def tell_why(client: Client, args: argparse.Namespace) -> None:
             say(f"  {_line(sentence)}")
     say()
     say(f"Next: {words.printable(told['next']['text'])}")
+    note_warnings(told.get("warnings", ()))
 
 
 def _line(sentence: dict[str, Any]) -> str:
@@ -120,6 +123,12 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         type=moment,
         metavar="TIME",
         help="start the run at this time, in the job's time zone unless it has an offset",
+    )
+    run.add_argument(
+        "--idempotency-key",
+        metavar="KEY",
+        help="make the command safe to repeat: the same key and options return the first run; "
+        "the same key with other options is an error",
     )
     run.add_argument("--no-dependents", action="store_true", help="do not start downstream jobs")
     run.add_argument(
@@ -242,7 +251,8 @@ def _waits(run: dict[str, Any]) -> str:
 
 def _wish(args: argparse.Namespace) -> dict[str, Any]:
     """Return how the run is to be, as the API takes it."""
-    body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": uuid.uuid4().hex}
+    key = args.idempotency_key or uuid.uuid4().hex
+    body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": key}
     if args.param:
         body["parameters"] = dict(args.param)
     if args.node:
