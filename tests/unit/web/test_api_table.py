@@ -32,6 +32,7 @@ WORKS = {
     # what to send, and which status comes back; names of jobs, runs and nodes are filled in
     ("POST", "/api/v1/jobs"): ({"json": JOB}, 201),
     ("POST", "/api/v1/jobs:validate"): ({"json": JOB}, 200),
+    ("POST", "/api/v1/jobs:check"): ({"json": {"save": [JOB]}}, 200),
     ("POST", "/api/v1/jobs:try"): ({"json": JOB}, 202),
     ("POST", "/api/v1/jobs:import"): ({"json": {"text": "5 4 * * * true"}}, 200),
     ("PUT", "/api/v1/jobs/{job}"): ({"json": {"script": "true\n"}}, 200),
