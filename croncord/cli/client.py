@@ -101,11 +101,12 @@ class Client:
         )
         return (await self._call(request)).json()
 
-    async def patch(self, path: str, body: Any) -> Any:
-        """Apply a JSON merge patch, which is harmless to apply twice."""
-        return (
-            await self._call(Request(method="PATCH", path=path, body=body, repeatable=True))
-        ).json()
+    async def patch(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
+        """Apply a JSON merge patch; with `if_match` only to that version."""
+        request = Request(
+            method="PATCH", path=path, body=body, if_match=if_match, repeatable=if_match is None
+        )
+        return (await self._call(request)).json()
 
     async def delete(
         self, path: str, query: Query | None = None, *, if_match: int | None = None

@@ -12,6 +12,12 @@ from typing import Any
 from croncord.cli import errors, toml, words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
+from croncord.cli.job_changes import (
+    add_list_options,
+    apply_list_changes,
+    describe_changes,
+    list_changes,
+)
 from croncord.cli.job_fields import add_field_options, fields_of
 from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Verbs, add_verb
@@ -76,26 +82,34 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         "update the fields that you pass as options; without options, open the job in $EDITOR",
         example=(
             "croncord job edit backup\n"
-            "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh"
+            "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh\n"
+            "croncord job edit backup --add-tag prod --remove-tag staging"
         ),
     )
     edit.add_argument("job", metavar="NAME", help="job name")
     add_field_options(edit, new=False)
+    add_list_options(edit)
 
 
 async def edit_job(client: Client, args: argparse.Namespace) -> None:
     """Change a job. Variables and labels given as options are added, lists are replaced."""
-    fields = fields_of(args)
-    if fields:
-        job = await client.patch(path_of("jobs", args.job), fields)
-        say_saved(job, "Updated", as_json=args.json)
-        return
+    fields, changes = fields_of(args), list_changes(args)
     job = await client.get(path_of("jobs", args.job))
-    changed = await _edit_by_hand(client, job)
+    for remark in apply_list_changes(fields, job, changes):
+        note(remark)
+    if fields:
+        # The new lists were computed from this version, so a concurrent edit must not be overwritten.
+        version = job["version"] if changes else None
+        changed = await client.patch(path_of("jobs", args.job), fields, if_match=version)
+    else:
+        changed = await _edit_by_hand(client, job)
     if changed is None:
         note("Nothing was changed.")
-    else:
-        say_saved(changed, "Updated", as_json=args.json)
+        return
+    say_saved(changed, "Updated", as_json=args.json)
+    if not args.json:
+        for line in list(describe_changes(job, changed)) or ["no field changed"]:
+            say(f"  {line}")
 
 
 def say_saved(job: dict[str, Any], done: str, *, as_json: bool) -> None:

@@ -36,7 +36,9 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
     )
     for field in FIELDS:
         if field.option:
-            group.add_argument(field.option, dest=field.name, help=field.about, **_reading(field))
+            replaces = not new and field.typed.kind in {Kind.LIST, Kind.OWN}
+            about = field.about + ("; replaces the whole list" if replaces else "")
+            group.add_argument(field.option, dest=field.name, help=about, **_reading(field))
 
 
 def _reading(field: JobField) -> dict[str, Any]:
@@ -70,7 +72,7 @@ def fields_of(args: argparse.Namespace) -> dict[str, Any]:
             continue
         if field.typed.kind is Kind.PAIRS:
             value = _once(field, value)
-        _set(fields, field.name, value)
+        set_field(fields, field.name, value)
     if args.script is not None:
         fields["script"] = read_script(args.script)
     return fields
@@ -101,7 +103,8 @@ _ENTRIES: Final[Mapping[str, Callable[[str], Any]]] = MappingProxyType(
 )
 
 
-def _set(fields: dict[str, Any], name: str, value: Any) -> None:
+def set_field(fields: dict[str, Any], name: str, value: Any) -> None:
+    """Set a field whose name may have dots, as in `target.nodes`."""
     *outer, last = name.split(".")
     for part in outer:
         fields = fields.setdefault(part, {})
