@@ -18,6 +18,7 @@ from croncord.cli.connection import (
     local_data_dir,
 )
 from croncord.cli.health import health_of, say_checks
+from croncord.cli.notify_warning import failures_check, list_of_channels
 from croncord.cli.output import say, say_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
@@ -61,13 +62,23 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
         return found
     async with Client(connection) as client:
         try:
-            return [*found, *health_of(await client.get(path_of("cluster"))).checks]
+            health = health_of(await client.get(path_of("cluster")))
+            return [*found, *health.checks, *await _alerts(client)]
         except CronCordError as error:
             found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
     if closed or not any(map(is_this_machine, connection.urls)):
         return found
     # Another program may have the node's port.
     return _with_own_node(found, data_dir) or found
+
+
+async def _alerts(client: Client) -> list[HealthCheck]:
+    """Check that failures are reported, if the token may list channels."""
+    try:
+        check = failures_check(await list_of_channels(client, stale=True))
+    except CronCordError:
+        return []
+    return [check] if check else []
 
 
 async def _door(url: URL) -> HealthCheck:

@@ -8,6 +8,7 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.notify_settings import add_settings
+from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret import read_value
@@ -68,13 +69,18 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         connected(set_channel),
         "create or replace a channel; prompts for its URL and key, or reads them from files",
         example=(
-            "croncord notification set-channel ops-chat slack\n"
+            "croncord notification set-channel ops-chat slack --default\n"
             "croncord notification set-channel oncall pagerduty --key-file pagerduty.key\n"
             "croncord notification set-channel ops-mail email --to ops@example.com"
         ),
     )
     put.add_argument("name", metavar="NAME", help="channel name")
     put.add_argument("kind", choices=get_args(ChannelKind), help="channel type")
+    put.add_argument(
+        "--default",
+        action="store_true",
+        help="also make it a default channel, which receives the alerts of all jobs without their own channels or a routing rule",
+    )
     put.add_argument("--file", metavar="FILE|-", help="read the URL from this file")
     put.add_argument(
         "--address",
@@ -155,7 +161,7 @@ def _last_answer(notification: dict[str, Any]) -> str:
 
 async def list_channels(client: Client, args: argparse.Namespace) -> None:
     """Print channels."""
-    answer = await client.get(path_of("notifications", "channels"))
+    answer = await list_of_channels(client)
     if args.json:
         say_json(answer)
         return
@@ -171,6 +177,7 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
         ),
     ]
     say_table(columns, answer["items"], "There are no channels.")
+    warn_of_unreported_failures(answer)
 
 
 async def set_channel(client: Client, args: argparse.Namespace) -> None:
@@ -191,6 +198,7 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
         "to": args.to,
         "command": args.command,
         "body": read_value(args.body_file) if args.body_file else "",
+        "make_default": args.default,
     }
     given = {name: value for name, value in body.items() if value}
     channel = await client.put(
@@ -204,6 +212,9 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
     )
     if channel.get("hint"):
         say(f"Hint: {words.cell(channel['hint'])}.")
+    if args.default:
+        say("It is a default channel.")
+    warn_of_unreported_failures(await list_of_channels(client))
 
 
 async def delete_channel(client: Client, args: argparse.Namespace) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
+from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, say_json, say_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret import read_value
@@ -130,6 +131,7 @@ async def settings(client: Client, args: argparse.Namespace) -> None:
     ]
     rows = [{"name": name, "value": value} for name, value in _rows(shown)]
     say_table(columns, rows, "")
+    warn_of_unreported_failures(await list_of_channels(client))
 
 
 def _changes(args: argparse.Namespace) -> dict[str, Any]:

@@ -71,7 +71,8 @@ class _Value(
 
 
 Kinds = Annotated[tuple[JobKind, ...], msgspec.Meta(max_length=12), since(2, "success")]
-Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=20)]
+CHANNELS_LISTED_MAX = 20
+Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=CHANNELS_LISTED_MAX)]
 
 
 class Notify(_Value, frozen=True, kw_only=True):

@@ -4,7 +4,7 @@ import json
 import secrets
 from collections.abc import Iterator
 from datetime import datetime
-from typing import Literal
+from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -14,6 +14,7 @@ from croncord.domain.channel_kinds import KINDS, ChannelField
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.notification import (
     CHANNEL_SEAL,
+    CHANNELS_LISTED_MAX,
     HEARTBEAT_SEAL,
     SMTP_SEAL,
     Channel,
@@ -26,6 +27,7 @@ from croncord.domain.notification import (
     Smtp,
 )
 from croncord.domain.notification_text import headline
+from croncord.domain.notify_rules import channels_of, kinds_of
 from croncord.domain.run import milliseconds
 from croncord.domain.webhook_body import wrong_body
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
@@ -54,6 +56,13 @@ State = Literal["", "pending", "delivered", "dropped"]
 
 ANSWER_SECONDS = 15.0
 """So long a test waits for what its channel answers."""
+
+
+class Recipients(NamedTuple):
+    """Where a job's notifications go after defaults and routing rules, and for which events."""
+
+    channels: tuple[str, ...]
+    events: tuple[str, ...]
 
 
 class NotificationService:
@@ -114,12 +123,19 @@ class NotificationService:
         caller.require("admin")
         _check_name(name)
         body = read_fields(ChannelBody, fields)
-        old = (await self._state_client.read()).channels.get(name)
+        agreed = await self._state_client.read()
+        old = agreed.channels.get(name)
         is_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
         is_kept = (
             old is not None and old.kind == body.kind and is_secret and not (body.url or body.key)
         )
-        if errors := _channel_errors(body, is_kept=is_kept):
+        errors = _channel_errors(body, is_kept=is_kept)
+        if body.make_default and len({*agreed.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
+            message = (
+                f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
+            )
+            errors.append(FieldError("make_default", message))
+        if errors:
             raise Invalid(errors)
         sealed, key_id, shown = b"", "", body.command or ", ".join(body.to)
         if is_kept and old is not None:
@@ -144,7 +160,37 @@ class NotificationService:
             )
             return PutChannel(at=at, by=caller.name, channel=channel)
 
-        return self._channel(caller, await self._state_client.propose(command))
+        channel = await self._state_client.propose(command)
+        if body.make_default and name not in self._state_client.state.notify_rule.channels:
+            await self._state_client.propose(lambda at: self._adding_default(caller, name, at))
+        return self._channel(caller, channel)
+
+    def _adding_default(self, caller: Caller, name: str, at: datetime) -> SetNotifySettings:
+        old = self._state_client.state.notify_rule
+        settings = msgspec.structs.replace(
+            old,
+            channels=tuple(dict.fromkeys((*old.channels, name))),
+            updated_at=to_milliseconds(at),
+            updated_by=caller.name,
+        )
+        return SetNotifySettings(at=at, by=caller.name, settings=settings)
+
+    def reports_failures(self) -> bool:
+        """Whether any channel receives job failures, according to this node's copy of the state."""
+        agreed = self._state_client.state
+        rule = agreed.notify_rule
+        if "failure" in rule.on and (rule.channels or rule.routes):
+            return True
+        return bool(agreed.channels) and any(
+            "failure" in kinds_of(job, rule) and channels_of(job, rule)
+            for job in agreed.jobs.values()
+        )
+
+    def recipients(self, caller: Caller, job: str) -> Recipients:
+        """Return the channels and events that apply to a job. Raises NotFound."""
+        agreed = self._state_client.state
+        found, rule = find_job(agreed, caller, job), agreed.notify_rule
+        return Recipients(channels_of(found, rule), kinds_of(found, rule))
 
     async def delete_channel(self, caller: Caller, name: str) -> None:
         """Delete a channel. Raises NotFound; Conflict while a job or the settings name it."""

@@ -29,7 +29,7 @@ class ChannelBody(Value, frozen=True, kw_only=True):
     """Request to create or replace a notification channel.
 
     The required fields depend on `kind`. `url` and `key` are write-only and are set together. Omit
-    both to keep the stored values.
+    both to keep the stored values. Set `make_default` to also add the channel to the default channels.
     """
 
     kind: ChannelKind
@@ -45,6 +45,8 @@ class ChannelBody(Value, frozen=True, kw_only=True):
     """Of `command`: a name in the list `--notify-command` of the nodes."""
     body: Annotated[str, msgspec.Meta(max_length=10_000)] = ""
     """Of `webhook`: the JSON to send instead of the usual one, with names such as `{headline}` in it."""
+    make_default: bool = False
+    """Also add the channel to the default channels. False leaves the default channels as they are."""
 
 
 class ChannelView(View, frozen=True, kw_only=True):

@@ -49,9 +49,13 @@ class NotificationPage(View, frozen=True, kw_only=True):
 
 
 class ChannelList(View, frozen=True, kw_only=True):
-    """All notification channels, sorted by name."""
+    """All notification channels, sorted by name.
+
+    `reports_failures` is false while no channel receives the failures of any job.
+    """
 
     items: list[ChannelView]
+    reports_failures: bool
 
 
 async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
@@ -71,10 +75,9 @@ async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
 
 async def list_channels(call: Call[ReadQuery]) -> web.Response:
     """GET /notifications/channels."""
-    stale = bool(call.query.stale)
-    return json_answer(
-        {"items": await call.services.notifications.channels(call.caller, stale=stale)}
-    )
+    service = call.services.notifications
+    items = await service.channels(call.caller, stale=bool(call.query.stale))
+    return json_answer({"items": items, "reports_failures": service.reports_failures()})
 
 
 async def put_channel(call: Call[NoQuery]) -> web.Response:

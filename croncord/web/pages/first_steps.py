@@ -1,4 +1,4 @@
-"""What a new cluster still lacks: a first run, more machines, somebody who is told. Ticks itself."""
+"""The first steps of a new cluster: a first run, more nodes, and a channel that receives failures."""
 
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ class FirstSteps(NamedTuple):
     has_run: bool
     nodes: int
     has_channel: bool
+    reports_failures: bool
     script: str = SCRIPT
     schedule: str = SCHEDULE
 
@@ -30,5 +31,6 @@ async def first_steps(
     if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
         return None
     has_channel = bool(await services.notifications.channels(caller, stale=True))
-    is_done = has_run and nodes > 1 and has_channel
-    return None if is_done else FirstSteps(has_run, nodes, has_channel)
+    reports_failures = services.notifications.reports_failures()
+    is_done = has_run and nodes > 1 and reports_failures
+    return None if is_done else FirstSteps(has_run, nodes, has_channel, reports_failures)

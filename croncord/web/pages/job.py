@@ -68,6 +68,7 @@ class JobPage:
             "told": (await self._frame.services.notifications.list(caller, job=job["id"], limit=5))[
                 "items"
             ],
+            "recipients": self._frame.services.notifications.recipients(caller, job["id"]),
             "versions": await jobs.versions(caller, job["id"]),
             "target": target_words(job["target"]),
             "needs_values": needs_values,

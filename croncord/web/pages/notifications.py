@@ -65,7 +65,11 @@ class NotificationPages:
         job = request.query.get("job", "")
         told = await self._notifications.list(caller, job=job, limit=SHOWN)
         sees_channels = caller.may_some_job("edit")
+        reports_failures = self._notifications.reports_failures()
+        is_retyped = typed is not None and section == "channels"
         context = {
+            "reports_failures": reports_failures,
+            "make_default": "make_default" in (typed or {}) if is_retyped else not reports_failures,
             "job": job,
             "told": told["items"],
             "pending": told["pending"],
@@ -89,7 +93,7 @@ class NotificationPages:
         """Make a channel or replace it."""
         post = await form_of(request)
         name, kind = _text(post, "name"), _text(post, "kind")
-        fields: dict[str, Any] = {"kind": kind}
+        fields: dict[str, Any] = {"kind": kind, "make_default": "make_default" in post}
         if url := _text(post, "value"):
             fields["url"] = url
         if receivers := words_in(_text(post, "to")):

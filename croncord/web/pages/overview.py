@@ -93,6 +93,7 @@ class Overview:
                 job_id: await history(services, caller, job_id, rows, _STRIP)
                 for job_id, rows in recent.items()
             },
+            "reports_failures": services.notifications.reports_failures(),
             "first_steps": await first_steps(
                 services,
                 caller,

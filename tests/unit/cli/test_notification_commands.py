@@ -12,9 +12,10 @@ def address(tmp_path, text=URL):
 
 
 def test_channels_are_made_listed_tested_and_deleted(croncord, node, tmp_path):
-    assert croncord("notification", "channels") == (0, "", "There are no channels.\n")
+    status, out, err = croncord("notification", "channels")
+    assert (status, out, err.splitlines()[0]) == (0, "", "There are no channels.")
     made = croncord("notification", "set-channel", "chat", "webhook", "--file", address(tmp_path))
-    assert made == (0, "Saved channel chat. Destination: https://hooks.example.com/….\n", "")
+    assert made[:2] == (0, "Saved channel chat. Destination: https://hooks.example.com/….\n")
     croncord("notification", "set-channel", "mail", "email", "--to", "ops@example.com")
     croncord("notification", "set-channel", "pager", "command", "--command", "page")
     status, out, _ = croncord("notification", "channels")
@@ -31,6 +32,20 @@ def test_channels_are_made_listed_tested_and_deleted(croncord, node, tmp_path):
     assert sorted(node.state.channels) == ["chat", "mail"]
     assert croncord("notification", "delete-channel", "pager")[0] == 5
     assert croncord("notification", "set-channel", "x", "email", "--file", "y")[0] == 2
+
+
+def test_commands_warn_until_a_channel_receives_failures(croncord, node):
+    warning = "no notification channel receives job failures"
+    create = ("notification", "set-channel", "mail", "email", "--to", "ops@example.com")
+    assert "settings --channel NAME" in croncord(*create)[2]
+    assert warning in croncord("notification", "channels")[2]
+    status, out, _ = croncord("doctor")
+    assert warning in out
+    assert croncord(*create, "--default")[::2] == (0, "")
+    assert node.state.notify_rule.channels == ("mail",)
+    assert croncord("doctor")[0] == status == 0
+    assert warning not in croncord("doctor")[1]
+    assert warning in croncord("notification", "settings", "--on", "late")[2]
 
 
 def test_settings_are_changed_one_by_one(croncord, node, tmp_path):
