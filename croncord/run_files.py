@@ -154,12 +154,14 @@ class StoredFiles:
                 yield chunk.data[before:]
                 before = max(0, before - len(chunk.data))
 
-    async def save(self, directory: Path, listing: Listing, renamed: Mapping[str, str]) -> None:
-        """Write all files below a directory, and overwrite none. Also raises OSError."""
+    async def save(self, directory: Path, listing: Listing, paths: Mapping[str, str]) -> None:
+        """Write the files that `paths` names below a directory; overwrite none. Also raises OSError."""
         for name in listing.empty_directories:
             place_below(directory, name).mkdir(parents=True, exist_ok=True)
         for file, at in listing.places():
-            place = place_below(directory, renamed.get(file.name, file.name))
+            if file.name not in paths:
+                continue
+            place = place_below(directory, paths[file.name])
             place.parent.mkdir(parents=True, exist_ok=True)
             with place.open("xb") as target:
                 async with aclosing(self.contents(file, at)) as pieces:

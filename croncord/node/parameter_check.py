@@ -71,6 +71,10 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         raise ValueError("does not accept a file")
     if parameter.kind == "file" and text:
         raise ValueError("must be an uploaded file")
+    accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
+    offered = _inherited_kind(run, name) or accepted
+    if offered != accepted and not has_file and text == parameter.usual_value:
+        raise ValueError(f"is a {parameter.kind} parameter, but the workflow has a {offered} value")
     if has_file or (text and text == parameter.usual_value):  # checked when the job was saved
         return None
     if name not in secrets:
@@ -79,3 +83,13 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         return read_value(parameter, text)
     except ValueError:
         raise ValueError(f"the secret value is not a valid {parameter.kind}") from None
+
+
+def _inherited_kind(run: Run, name: str) -> str:
+    """Return how the workflow run was given a value of that name; empty if it was not."""
+    inherited = run.inherited
+    if any(secret.name == name for secret in inherited.secrets):
+        return "secret"
+    if inherited.given is not None and name in inherited.given.names:
+        return "file"
+    return "text" if inherited.values.get(name) else ""

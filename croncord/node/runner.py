@@ -142,7 +142,10 @@ class ProcessRunner:
         if (given := run.given) is not None:
             kept = LogKey(given.run, 0)
             stored = StoredFiles(self._logs, kept, given.files, given.replicas)
-            await stored.save(place, await stored.listing(), {})
+            listing = await stored.listing()
+            # A workflow step shares the stored files of the first step, but may declare only some.
+            names = [it.name for it in listing.files if it.name.partition("/")[0] in given.names]
+            await stored.save(place, listing, {name: name for name in names})
         return place
 
     async def wait(self, key: LogKey) -> ProcessEnd:

@@ -20,19 +20,14 @@ async def download(logs: ScriptOutputs, runs: Sequence[Run], directory: Path) ->
     stores = [StoredFiles(logs, LogKey(it.id, it.attempt), it.files, it.replicas) for it in runs]
     # All lists first: if one is unavailable, nothing large has been downloaded in vain.
     listings = [await store.listing() for store in stores]
-    taken: set[tuple[str, str]] = set()
+    taken: dict[str, set[str]] = {}
     paths: dict[str, dict[str, str]] = {}
     omitted: dict[str, str] = {}
     for run, store, listing in reversed(list(zip(runs, stores, listings, strict=True))):
         job = name_of_directory(run)
-        renamed = {
-            file.name: _with_node(file.name, run.node or run.id)
-            for file in listing.files
-            if (job, file.name) in taken
-        }
-        taken |= {(job, file.name) for file in listing.files}
-        await store.save(directory / job, listing, renamed)
-        paths[run.id] = {it.name: f"{job}/{renamed.get(it.name, it.name)}" for it in listing.files}
+        names = _claim_names(run, listing, taken.setdefault(job, set()))
+        await store.save(directory / job, listing, names)
+        paths[run.id] = {name: f"{job}/{path}" for name, path in names.items()}
         for name, path in paths[run.id].items():
             if (modified_ns := listing.modified_ns.get(name)) is not None:
                 os.utime(directory / path, ns=(modified_ns, modified_ns))
@@ -41,12 +36,24 @@ async def download(logs: ScriptOutputs, runs: Sequence[Run], directory: Path) ->
     return UpstreamFiles(directory=directory, paths=paths, omitted=omitted)
 
 
-def _with_node(name: str, node: str) -> str:
-    """Insert the node before the extensions, so that patterns such as `*.csv` still match."""
+def _claim_names(run: Run, listing: Listing, taken: set[str]) -> dict[str, str]:
+    """Return an unused path for each of a run's files, and add it to `taken`."""
+    paths = {file.name: file.name for file in listing.files}
+    duplicates = [name for name in paths if name in taken]
+    taken.update(paths)
+    for name in duplicates:
+        with_node = _tagged(name, run.node or run.id)
+        paths[name] = _tagged(name, run.id) if with_node in taken else with_node
+        taken.add(paths[name])
+    return paths
+
+
+def _tagged(name: str, tag: str) -> str:
+    """Insert a tag before the extensions, so that patterns such as `*.csv` still match."""
     start = name.rfind("/") + 1
     dot = name.find(".", start + 1)
     at = len(name) if dot < 0 else dot
-    return f"{name[:at]}@{node}{name[at:]}"
+    return f"{name[:at]}@{tag}{name[at:]}"
 
 
 def _omitted(run: Run, listing: Listing) -> str:

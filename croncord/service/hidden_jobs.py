@@ -15,8 +15,13 @@ from croncord.service.caller import Caller
 from croncord.service.lookup import sees, sees_job_id
 from croncord.state.dependents import circle
 from croncord.state.state import ClusterState, join_names
+from croncord.state.upstream_runs import upstream_ids
 
 _HIDDEN = "a job that you cannot access"
+_HIDDEN_INPUTS = (
+    "inputs from an upstream run are missing. You cannot access that run, or it was deleted. "
+    "Ask an admin for details."
+)
 _RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
 
 
@@ -57,6 +62,11 @@ def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) 
         detail = "" if detail.startswith(f"run {upstream} of ") else detail
         upstream = ""
     joined = tuple(each for each in run.joined if _sees_run(state, ledger, caller, each))
+    is_about_upstream = run.reason is Reason.START_FAILED and "upstream" in detail
+    if is_about_upstream and not all(
+        _sees_run(state, ledger, caller, it) for it in upstream_ids(run)
+    ):
+        detail = _HIDDEN_INPUTS
     flow = run.flow if run.flow and _sees_run(state, ledger, caller, run.flow) else ""
     return msgspec.structs.replace(run, upstream=upstream, joined=joined, flow=flow, detail=detail)
 
@@ -99,7 +109,8 @@ def refused_in_reach(
     except Invalid as error:
         if not caller.is_limited or spec is None or [it.field for it in error.errors] != ["after"]:
             raise
-        found = (state.job_named(name) for name in circle(state, job_id, spec))
+        former = old.name if old is not None and state.level >= 4 else ""
+        found = (state.job_named(name) for name in circle(state, job_id, spec, former))
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
         message = f"would create a dependency cycle: {' after '.join(names)}"
         raise Invalid([FieldError("after", message)]) from None

@@ -258,10 +258,12 @@ async def test_files_of_the_run_before_lie_below_their_job(bench, job, directory
 async def test_a_script_finds_the_files_that_its_run_was_given(bench, user):
     if user and os.geteuid() != 0:
         pytest.skip("only root starts scripts as somebody else")
-    kept = await leave(bench.logs, LogKey(KEY.run_id, 0), {"REPORT/März 1.csv": b"a,b\n"})
+    kept = await leave(
+        bench.logs, LogKey(KEY.run_id, 0), {"REPORT/März 1.csv": b"a,b\n", "UNDECLARED/x": b""}
+    )
     given = GivenFiles(run=KEY.run_id, names={"REPORT": "März 1.csv"}, files=kept, replicas=())
     place = await bench.runner.fetch_given(KEY, SimpleNamespace(given=given))
-    script = 'cat "$REPORT" && cp "$REPORT" "$CRONCORD_FILES"'
+    script = 'cat "$REPORT" && [ -z "$UNDECLARED" ] && cp "$REPORT" "$CRONCORD_FILES"'
     key, result = await bench.run(script, files_bytes=MEGABYTE, user=user, given_files=place)
     assert result.exit_code == 0, bench.logs.output(key, 2)
     assert await contents(bench.logs, key, result.files) == {"März 1.csv": b"a,b\n"}

@@ -1,0 +1,404 @@
+"""A step gets all of its inputs unchanged, or does not start. Real scripts on one node."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+from datetime import timedelta
+
+import msgspec
+import pytest
+from waiting import eventually
+
+from croncord.clock import SystemClock
+from croncord.domain.credentials import Grant, Secret
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import JobSpec, Node
+from croncord.domain.run import Messages
+from croncord.errors import NotFound
+from croncord.node import inputs
+from croncord.node.agent import Agent
+from croncord.node.agent_journal import VolatileJournal
+from croncord.node.result_queue import ResultQueue
+from croncord.node.vault import SecretVault
+from croncord.ports import LogKey
+from croncord.raft.solo import SoloReplica
+from croncord.service.caller import Caller
+from croncord.service.hidden_jobs import run_in_reach
+from croncord.service.views import run_json
+from croncord.state.access_commands import PutSecret
+from croncord.state.clock_commands import BeginLaterRuns
+from croncord.state.commands import (
+    Assignment,
+    AssignRuns,
+    PutJob,
+    RaiseLevel,
+    RunResult,
+    TriggerRun,
+)
+from croncord.state.worker_orders import OrderBook
+
+VAULT = SecretVault(b"the cluster secret")
+EXPORT = 'echo "::output file=/srv/$DB/dump.sql"'
+PRINT_FILE = 'echo "$CRONCORD_OUTPUT_file" > "$CRONCORD_FILES/seen"; echo "$CRONCORD_OUTPUT_file"'
+OUTPUT_TOO_LONG = 'echo "::output rows=$(seq -s, 400)"'
+
+
+class Site:
+    """A node whose runs a test assigns one by one."""
+
+    def __init__(self, bench):
+        self.bench = bench
+        self.replica = SoloReplica("n1")
+        self._journal = VolatileJournal()
+        self._clock = SystemClock()
+        self._numbers = itertools.count()
+        self._life = None
+
+    async def start(self, vault=VAULT):
+        await self.stop()
+        self.bench.runner = self.bench.fresh_runner()
+        agent = Agent(
+            name="n1",
+            replica=self.replica,
+            runner=self.bench.runner,
+            clock=self._clock,
+            journal=self._journal,
+            offset=lambda: 0,
+            vault=vault,
+        )
+        self._life = asyncio.create_task(agent.run())
+
+    async def stop(self):
+        if self._life is None:
+            await self.bench.runner.stop()
+        else:
+            self._life.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await self._life
+
+    async def propose(self, kind, **fields):
+        outcome = await self.replica.propose(kind(**({"at": self._clock.now()} | fields)))
+        assert outcome.refusal is None
+        return outcome
+
+    async def job(self, name, script, *after, **fields):
+        entries = [dict(zip(("job", "on"), it.split(":"), strict=False)) for it in after]
+        spec = msgspec.convert({"name": name, "script": script, "after": entries} | fields, JobSpec)
+        await self.propose(PutJob, job_id=name, spec=spec, next_due=None)
+
+    async def secret(self, name, value):
+        sealed, now = VAULT.seal(name, value), self._clock.now()
+        secret = Secret(
+            name=name, sealed=sealed, key_id=VAULT.key_id, updated_at=now, updated_by="test"
+        )
+        await self.propose(PutSecret, secret=secret)
+
+    async def trigger(self, job, **fields):
+        await self.propose(TriggerRun, job_id=job, run_id=f"run{next(self._numbers)}", **fields)
+
+    async def trigger_delayed(self, job, **environment):
+        now = self._clock.now()
+        await self.trigger(job, at=now - timedelta(hours=1), run_at=now, environment=environment)
+
+    async def begin_delayed(self):
+        await self.propose(BeginLaterRuns, term=1, run_ids=tuple(self.replica.state.open_runs))
+
+    async def assign(self, job):
+        (run,) = self.replica.state.runs_of_job(job)
+        assignment = Assignment(run_id=run.id, attempt=1, node="n1")
+        await self.propose(AssignRuns, term=1, assignments=(assignment,))
+
+    async def result(self, job):
+        await eventually(lambda: not self.replica.state.runs_of_job(job))
+        return self.replica.state.recent[job][-1]
+
+    async def step(self, job):
+        await self.assign(job)
+        return await self.result(job)
+
+    async def run(self, job, **environment):
+        await self.trigger(job, environment=environment)
+        return await self.step(job)
+
+    def log(self, run):
+        return self.bench.logs.output(LogKey(run.id, 1)).decode()
+
+    def saw(self, run, text):
+        """Whether the script wrote this text to an artifact, which is not masked."""
+        return f"{text}\n".encode() in self.bench.logs.output(LogKey(run.id, 1).files)
+
+    def refusal(self, run):
+        assert (run.state, run.reason) == (RunState.FAILED, Reason.START_FAILED)
+        assert run.started_at is None
+        return run.detail
+
+
+@pytest.fixture
+def level():
+    return 4
+
+
+@pytest.fixture
+async def site(bench, level):
+    it = Site(bench)
+    await it.replica.start()
+    for step in range(2, level + 1):
+        await it.propose(RaiseLevel, term=1, level=step)
+    await it.secret("DB", "shop")
+    await it.start()
+    yield it
+    await it.stop()
+    await it.replica.stop()
+
+
+async def test_outputs_with_secrets_arrive_unchanged_and_stay_masked_along_the_workflow(site):
+    await site.job("export", EXPORT, secrets=["DB"])
+    await site.job("pack", f'{PRINT_FILE}; echo "::output file=$CRONCORD_OUTPUT_file.gz"', "export")
+    await site.job("archive", f'{PRINT_FILE}; cat "$CRONCORD_UPSTREAM_RUNS"', "pack")
+    runs = [await site.run("export"), await site.step("pack"), await site.step("archive")]
+    assert [run.messages.outputs for run in runs[:2]] == [
+        {"file": "/srv/***/dump.sql"},
+        {"file": "/srv/***/dump.sql.gz"},
+    ]
+    assert site.saw(runs[1], "/srv/shop/dump.sql")
+    assert site.saw(runs[2], "/srv/shop/dump.sql.gz")
+    for run in runs:
+        assert "/srv/***/dump.sql" in site.log(run)
+        assert "shop" not in site.log(run) + repr(run)
+        assert "sealed" not in json.dumps(run_json(run))
+
+
+@pytest.mark.parametrize(
+    ("secret", "line", "name", "value"),
+    [
+        ("shop", "::output ${DB}_dir=/srv", "shop_dir", "/srv"),
+        ("c2hvcA==", "::output $DB", "c2hvcA", "="),
+        ("admin\nsecond line", "::output user=$DB", "user", "admin"),
+        ("shop ", "::output db=$DB", "db", "shop"),
+        ("shop", "::output title=*** done ***", "title", "*** done ***"),
+    ],
+)
+async def test_no_part_of_a_secret_is_visible_in_an_output(site, secret, line, name, value):
+    await site.secret("DB", secret)
+    await site.job("a", f'echo "{line}"', secrets=["DB"])
+    await site.job("b", 'env | grep ^CRONCORD_OUTPUT | tee "$CRONCORD_FILES/seen"', "a")
+    first, second = await site.run("a"), await site.step("b")
+    assert site.saw(second, f"CRONCORD_OUTPUT_{name}={value}")
+    assert secret[:4] not in repr(first.messages) + site.log(second)
+
+
+async def test_true_outputs_survive_a_restart_of_the_daemon_during_the_run(site):
+    gate = site.bench.gate()
+    await site.job("export", f"{EXPORT}; {gate}", secrets=["DB"])
+    await site.job("archive", PRINT_FILE, "export")
+    await site.trigger("export")
+    await site.assign("export")
+    await site.bench.logs.until_output(LogKey("run0", 1), b"dump.sql")
+    await site.start()
+    gate.open()
+    await site.result("export")
+    assert site.saw(await site.step("archive"), "/srv/shop/dump.sql")
+
+
+async def test_a_step_does_not_start_if_an_output_cannot_be_decrypted(site):
+    await site.job("export", EXPORT, secrets=["DB"])
+    await site.job("archive", PRINT_FILE, "export")
+    await site.run("export")
+    await site.start(SecretVault(b"another cluster secret"))
+    detail = site.refusal(await site.step("archive"))
+    assert "the output file was encrypted with another cluster secret" in detail
+
+
+@pytest.mark.parametrize("level", [3])
+async def test_below_feature_level_4_a_step_does_not_start_with_a_masked_output(site):
+    await site.job("export", f"{EXPORT}; {OUTPUT_TOO_LONG}", secrets=["DB"])
+    await site.job("archive", PRINT_FILE, "export")
+    first = await site.run("export")
+    assert (first.messages.sealed_outputs, first.messages.rejected_outputs) == ({}, {})
+    assert "rows: the value is longer than 1024 characters" in first.detail
+    assert "the output file was masked" in site.refusal(await site.step("archive"))
+
+
+@pytest.mark.parametrize("level", [3, 4])
+async def test_asterisks_from_a_job_without_secrets_are_an_ordinary_output(site):
+    await site.job("a", 'echo "::output file=*** none ***"')
+    await site.job("b", PRINT_FILE, "a")
+    await site.run("a")
+    assert site.log(await site.step("b")) == "*** none ***\n"
+
+
+async def test_the_log_limit_does_not_drop_or_cut_outputs(site):
+    # The second line crosses the limit of the log's first half.
+    script = "echo ::output a=1; printf '%02020d\\n' 0; echo ::output b=23456789; "
+    script += "seq 5000; echo ::output c=3; seq 5000"
+    await site.job("a", script, limits={"log_bytes": 4096})
+    assert (await site.run("a")).messages.outputs == {"a": "1", "b": "23456789", "c": "3"}
+
+
+async def test_a_step_names_rejected_outputs_and_omitted_artifacts_but_a_cleanup_starts(site):
+    script = f'{OUTPUT_TOO_LONG}; echo ::output dir=/x; seq 999 > "$CRONCORD_FILES/dump.sql"'
+    await site.job("export", script, limits={"files_bytes": 1024})
+    await site.job("archive", "true", "export")
+    cleanup = 'echo "${CRONCORD_OUTPUT_rows-unset} $CRONCORD_OUTPUT_dir $CRONCORD_MISSING_INPUTS"'
+    await site.job("cleanup", cleanup, "export:always")
+    first = await site.run("export")
+    cause = "the value is longer than 1024 characters"
+    assert first.state is RunState.SUCCEEDED
+    assert run_json(first)["messages"]["rejected_outputs"] == {"rows": cause}
+    missing = (
+        f"upstream run run0 of export: the output rows was rejected: {cause}; artifacts were not "
+        "stored (dump.sql: total artifact size would exceed 1024 bytes (limits.files_bytes))"
+    )
+    assert site.refusal(await site.step("archive")) == (
+        f"missing inputs from {missing}. Fix the cause, then rerun the upstream step."
+    )
+    assert site.log(await site.step("cleanup")) == f"unset /x {missing}\n"
+    await eventually(lambda: not list(site.bench.runs.iterdir()))
+
+
+async def test_links_and_special_files_do_not_stop_a_step_and_programs_stay_executable(site):
+    script = (
+        'cd "$CRONCORD_FILES"; mkfifo pipe; ln -s tool link; echo echo ran > tool; chmod +x tool'
+    )
+    await site.job("build", script)
+    await site.job("use", '"$CRONCORD_UPSTREAM_FILES/build/tool"', "build")
+    assert (await site.run("build")).files.left_out == 2
+    assert site.log(await site.step("use")) == "ran\n"
+
+
+async def test_deleted_artifacts_stop_a_step_but_not_a_cleanup(site, monkeypatch):
+    async def deleted(*_arguments, **_options):
+        raise NotFound("no node has the logs of run run0")
+        yield
+
+    monkeypatch.setattr(inputs, "FETCH_SECONDS", 0)
+    await site.job("a", 'date > "$CRONCORD_FILES/day"')
+    await site.job("b", "true", "a")
+    await site.job("cleanup", 'echo "$CRONCORD_MISSING_INPUTS"', "a:always")
+    await site.run("a")
+    monkeypatch.setattr(site.bench.logs, "read", deleted)
+    assert "Retention may have deleted them" in site.refusal(await site.step("b"))
+    assert "its artifacts could not be fetched" in site.log(await site.step("cleanup"))
+
+
+async def test_a_step_does_not_start_without_the_record_of_its_upstream_run(site, monkeypatch):
+    monkeypatch.setattr(inputs, "FETCH_SECONDS", 0)
+    await site.job("a", "echo ::output dir=/x")
+    await site.job("b", "true", "a")
+    await site.run("a")
+    find = type(site.replica.state).run
+    monkeypatch.setattr(
+        type(site.replica.state), "run", lambda state, it: None if it == "run0" else find(state, it)
+    )
+    assert "the record of upstream run run0 no longer exists" in site.refusal(await site.step("b"))
+
+
+async def test_a_failure_handler_learns_which_run_really_failed(site):
+    script = "echo $CRONCORD_UPSTREAM_{JOB,RUN_ID,STATE,EXIT_CODE,NODE}"
+    await site.job("start", "true")
+    await site.job("extract", "exit 3", "start")
+    await site.job("other", "true", "start")
+    await site.job("load", "true", "extract")
+    await site.job("alert", script, "load:failure")
+    await site.job("report", script, "other:always", "load:always", after_mode="all")
+    await site.run("start")
+    failed = await site.step("extract")
+    await site.step("other")
+    for handler in ("alert", "report"):
+        assert site.log(await site.step(handler)) == f"extract {failed.id} failed 3 n1\n"
+
+
+@pytest.mark.parametrize(
+    ("parameter", "value", "error"),
+    [
+        ({"kind": "choice", "choices": ["a", "b"], "default": "a"}, "c", "'c' is not one of a, b"),
+        ({"kind": "number"}, "many", "'many' is not a number"),
+        ({"required": True, "default": "a"}, "", "is required"),
+        ({"pattern": "[0-9]+"}, "12a", "does not match the pattern [0-9]+"),
+        ({"kind": "file"}, "/etc/passwd", "must be an uploaded file"),
+    ],
+)
+async def test_a_delayed_run_does_not_start_with_a_value_that_became_invalid(
+    site, parameter, value, error
+):
+    await site.job("restore", "true", parameters=[{"name": "P"}])
+    await site.trigger_delayed("restore", P=value)
+    await site.job("restore", "true", parameters=[{"name": "P", **parameter}])
+    await site.begin_delayed()
+    assert f"invalid parameters: P: {error}" in site.refusal(await site.step("restore"))
+
+
+async def test_a_delayed_run_keeps_valid_values_and_free_variables(site):
+    declared = [{"name": "N", "pattern": "[0-9]+"}, {"name": "DRY"}, {"name": "EMPTY"}]
+    await site.job("restore", "true", parameters=declared)
+    await site.trigger_delayed("restore", N="12", DRY="yes", FREE="x")
+    declared[1] |= {"kind": "boolean"}
+    await site.job("restore", 'echo "$N $DRY $FREE $EMPTY."', parameters=declared)
+    await site.begin_delayed()
+    assert site.log(await site.step("restore")) == "12 true x .\n"
+
+
+async def test_a_step_checks_the_values_that_it_inherits(site):
+    stage = {"name": "STAGE", "kind": "choice", "choices": ["test", "prod"], "default": "test"}
+    await site.job("build", "true", parameters=[{"name": "STAGE"}])
+    await site.job("deploy", 'echo "$STAGE"', "build", parameters=[stage])
+    await site.run("build", STAGE="prod")
+    assert site.log(await site.step("deploy")) == "prod\n"
+    await site.run("build", STAGE="qa")
+    assert "STAGE: 'qa' is not one of test, prod" in site.refusal(await site.step("deploy"))
+
+
+async def test_a_step_does_not_start_with_its_default_in_place_of_a_value_of_another_kind(site):
+    await site.job("build", "true", parameters=[{"name": "TOKEN"}])
+    await site.job("deploy", "true", "build", parameters=[{"name": "TOKEN", "kind": "secret"}])
+    await site.run("build", TOKEN="abcd")
+    detail = site.refusal(await site.step("deploy"))
+    assert "TOKEN: is a secret parameter, but the workflow has a text value" in detail
+
+
+async def test_a_worker_gets_an_upstream_record_that_its_member_finds_later(site, monkeypatch):
+    await site.job("a", "true")
+    await site.job("b", "true", "a")
+    first = await site.run("a")
+    await site.stop()
+    await site.assign("b")
+    state, history = site.replica.state, {}
+    state.nodes["n1"] = Node(name="n1", http="", raft="", joined_at=first.due_at)
+    monkeypatch.setattr(type(state), "run", lambda *_: None)
+    book = OrderBook("n1", (), history.get)
+    assert (book.news(state, {}).before, book.news(state, {})) == ((), None)
+    history[first.id] = first
+    assert (book.news(state, {}).before, book.news(state, {})) == ((first,), None)
+
+
+async def test_large_results_are_split_over_several_commands(site):
+    await site.stop()
+    committed = []
+
+    async def note(batch):
+        committed.append(len(batch))
+
+    clock = SystemClock()
+    queue = ResultQueue(
+        name="n1", replica=site.replica, clock=clock, leader_now=clock.now, on_agreed=note
+    )
+    large = Messages(outputs={f"o{number}": "x" * 1024 for number in range(50)})
+    for number in range(100):
+        ended = {"state": RunState.SUCCEEDED, "finished_at": clock.now(), "messages": large}
+        queue.submit(RunResult(run_id=f"r{number}", attempt=1, **ended))
+    task = asyncio.create_task(queue.run())
+    await eventually(lambda: queue.is_empty)
+    task.cancel()
+    assert committed == [40, 40, 20]
+
+
+async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(site):
+    await site.job("payroll", OUTPUT_TOO_LONG, tags=["finance"])
+    await site.job("archive", "true", "payroll", tags=["ops"])
+    await site.run("payroll")
+    run = await site.step("archive")
+    caller = Caller("user:ada", "viewer", "", grants=(Grant(role="viewer", tags=("ops",)),))
+    detail = run_in_reach(site.replica.state, {}, caller, run).detail
+    assert "payroll" in run.detail
+    assert detail.startswith("inputs from an upstream run are missing")
