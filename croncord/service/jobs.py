@@ -12,7 +12,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.policy import matches
 from croncord.domain.preview import Preview, preview
-from croncord.domain.run import run_id
+from croncord.domain.run import GivenSecret, run_id
 from croncord.domain.validation import (
     READ_ONLY,
     decode_script,
@@ -304,7 +304,7 @@ class JobService:
 
         `parameters` answers what the job asks for: text, numbers or truth values by name. `environment`
         gives other values to the job's own variables; more takes who may edit the job. `files` are for
-        parameters that ask for one; of the run `like` those count for which there is no other.
+        parameters that ask for one; files and secret parameters that are not given come from the run `like`.
         An every-node job gets a run per matching node; the first is returned. Raises Invalid for a known
         key with a different request.
         """
@@ -326,9 +326,12 @@ class JobService:
             raise Invalid(errors)
         run_at = self._later(at, job) if at else None
         files = files or {}
+        kept: tuple[GivenSecret, ...] = ()
         if like:
             earlier = self._runs.row(agreed, caller, like, "run")
             files = await self._given_files.of_earlier(earlier, job.spec, files)
+            # Another job's script must never receive them.
+            kept = earlier.secrets if earlier.job_id == job.id else ()
         values = await run_values(
             job.spec,
             self._vault,
@@ -336,6 +339,7 @@ class JobService:
             parameters or {},
             patterns=self._patterns,
             caller=caller,
+            kept=kept,
             files=files,
         )
         # Files are stored under the run's ID, which a concurrent request with the same key must not get.

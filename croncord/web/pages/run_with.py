@@ -1,6 +1,8 @@
 """Starting a job with values: those that it asks for, others for its variables, a chosen machine."""
 
+import re
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, Final
 
 from aiohttp import web
@@ -13,10 +15,12 @@ from croncord.web import auth
 from croncord.web.forms import files_of, form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.resubmit import LACKS, SECRET
+from croncord.web.pages.run_link import link_errors, read_values
 from croncord.web.query import job_path
 
 _VARIABLE: Final = "environment."
 _PARAMETER: Final = "parameters."
+_LOCAL_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?")
 
 
 class RunWithPage:
@@ -39,9 +43,13 @@ class RunWithPage:
         caller.require_job("run", job["tags"])
         given, part = dict(query), query.get("continue", "")
         if earlier := part or query.get("run", ""):
-            given |= (await self._frame.services.runs.get(caller, earlier))["environment"]
+            given = (await self._frame.services.runs.get(caller, earlier))["environment"] | given
         values = {name: given.get(name, value) for name, value in _own(job).items()}
         asked = {it["name"]: given.get(it["name"], it["default"]) for it in _asked(job)}
+        errors = [
+            *link_errors(job, query),
+            *(FieldError(_PARAMETER + name, it) for name, it in read_values(job, asked)[1].items()),
+        ]
         return await self._form(
             request,
             job,
@@ -51,6 +59,7 @@ class RunWithPage:
             when=query.get("at", ""),
             part=part,
             like=query.get("run", ""),
+            error=Invalid(errors) if errors else None,
         )
 
     async def run(self, request: web.Request) -> web.Response:
@@ -58,19 +67,20 @@ class RunWithPage:
         caller, post = auth.caller(request), await form_of(request)
         jobs, ref = self._frame.services.jobs, request.match_info["job"]
         values = _given(post, _VARIABLE)
-        asked = _given(post, _PARAMETER) | _given(post, SECRET)
+        typed = _given(post, _PARAMETER) | _given(post, SECRET)
         node, part = str(post.get("node", "")), str(post.get("continue", ""))
         when = str(post.get("at", ""))
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
         job = await jobs.get(caller, ref)
         own = _own(job) if values else {}
         changed = {name: value for name, value in values.items() if own.get(name) != value}
-        if not (asked or files or like or part) and needs_values(job):
+        asked = _parameter_values(job, typed, keeps_secrets=bool(like or part))
+        if not (typed or files or like or part) and needs_values(job):
             return see_other(f"{job_path(job['name'], job['id'])}/run")
         try:
             _require_all(str(post.get(LACKS, "")).split())
             if part:
-                return await self._go_on(caller, job, part, values=values, asked=asked, files=files)
+                return await self._go_on(caller, part, values=values, asked=asked, files=files)
             run = await jobs.run(
                 caller,
                 ref,
@@ -98,20 +108,17 @@ class RunWithPage:
     async def _go_on(
         self,
         caller: Caller,
-        job: Mapping[str, Any],
         part: str,
         *,
         values: Mapping[str, str],
         asked: Mapping[str, str],
         files: Files,
     ) -> web.Response:
-        """Run a part of a flow again; a secret value that is left empty stays what it was."""
+        """Run a part of a flow again."""
         services = self._frame.services
-        secret = {it["name"] for it in _asked(job) if it["kind"] == "secret"}
-        said = {name: value for name, value in asked.items() if value or name not in secret}
         earlier = (await services.runs.get(caller, part))["environment"]
         run = await services.flows.go_on(
-            caller, part, environment={**earlier, **values}, parameters=said, files=files
+            caller, part, environment={**earlier, **values}, parameters=asked, files=files
         )
         return see_other(
             f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
@@ -133,15 +140,24 @@ class RunWithPage:
         errors: dict[str, list[str]] = {}
         for wrong in error.errors if error else ():
             errors.setdefault(wrong.field, []).append(wrong.message)
-        services, kept = self._frame.services, {}
-        if earlier := part or like:
-            kept = (await services.runs.get(auth.caller(request), earlier, stale=True))["given"]
+        services, kept, kept_secrets = self._frame.services, {}, []
+        if part or like:
+            earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
+            kept = earlier["given"]
+            kept_secrets = earlier["secrets"] if earlier["job_id"] == job["id"] else []
+        is_submitted = request.method == "POST"
+        valid, invalid = read_values(job, asked)
         nodes = await services.cluster.nodes(stale=True)
         titles = {f"{_PARAMETER}{it['name']}": it["title"] or it["name"] for it in _asked(job)}
         context = {
             "job": job,
             "parameters": _asked(job),
-            "asked": asked,
+            "asked": {**asked, **valid},
+            "invalid": invalid,
+            "is_submitted": is_submitted,
+            "cleared": [name for name, value in asked.items() if value and is_submitted],
+            "kept_secrets": kept_secrets,
+            "is_local_time": _is_local_time(when),
             "values": values,
             "node": node,
             "when": when,
@@ -153,7 +169,7 @@ class RunWithPage:
             "errors": errors,
             "titles": titles | {f"{_VARIABLE}{name}": name for name in values},
         }
-        status = error.status if error else 200
+        status = error.status if error and is_submitted else 200
         return await self._frame.page(request, "run_with.html", context, status=status)
 
 
@@ -176,6 +192,31 @@ def _require_all(lacking: list[str]) -> None:
                 for field in fields
             ]
         )
+
+
+def _parameter_values(
+    job: Mapping[str, Any], typed: Mapping[str, str], *, keeps_secrets: bool
+) -> dict[str, str]:
+    """Return the values to submit; with `keeps_secrets`, an empty secret is left out."""
+    kinds = {it["name"]: it["kind"] for it in _asked(job)}
+    # One line that was pasted with its line break, or ended with Enter, is still one line.
+    values = {
+        name: text if "\n" in text.rstrip("\n") else text.rstrip("\n")
+        for name, text in typed.items()
+    }
+    return {
+        name: value
+        for name, value in values.items()
+        if value or not (keeps_secrets and kinds.get(name) == "secret")
+    }
+
+
+def _is_local_time(text: str) -> bool:
+    """Whether a `datetime-local` field can hold the text. Browsers silently drop anything else."""
+    try:
+        return not text or bool(_LOCAL_TIME.fullmatch(text) and datetime.fromisoformat(text))
+    except ValueError:
+        return False
 
 
 def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:

@@ -102,7 +102,7 @@ async def test_a_secret_value_and_a_file_for_a_run_are_asked_for_again(visitor):
         422,
         4,
     )  # each with a link
-    assert 'value="monday"' in page
+    assert "monday</textarea>" in page
     assert not visitor.office.replica.state.open_runs
 
 

@@ -3,6 +3,7 @@
 import re
 from io import BytesIO
 
+import pytest
 from aiohttp import FormData
 from page_visitor import check_html
 from sample_services import ADMIN
@@ -58,8 +59,9 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
     page = await visitor.text(f"{form}?CUSTOMER=12&DAY=2027-01-31&KEY=hush-hush")
     check_html(page)
     assert re.search(r'type="date"[^>]* value="2027-01-31"', page)
-    assert 'value="12" pattern="[0-9]{4}" autocomplete="off" required' in page
-    assert 'value="hush-hush"' not in page
+    assert "12</textarea>" in page
+    assert "KEY</a>: cannot be set by a link" in page
+    assert "hush-hush</textarea>" not in page
 
     typed = {"parameters.CUSTOMER": "12", "parameters.DRY": "false", "parameters.KEY": "hush-hush"}
     answer = await visitor.post(form, **typed)
@@ -67,6 +69,7 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
     check_html(page)
     assert answer.status == 422
     assert "Customer number</a>: does not match the pattern [0-9]{4}" in page
+    assert "The value that you entered was cleared. Enter it again." in page
     assert "hush-hush" not in page
 
     answer = await visitor.post(form, **typed | {"parameters.CUSTOMER": "4711"})
@@ -76,12 +79,51 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
     assert "CUSTOMER=4711" in page
     assert "DRY=false" in page
     assert "hush-hush" not in page
-    assert 'value="4711"' in await visitor.text(f"{form}?run={run.removeprefix('/runs/')}")
+    assert "4711</textarea>" in await visitor.text(f"{form}?run={run.removeprefix('/runs/')}")
 
     more = [*ASKED, {"name": "WHY", "required": True}]
     await visitor.office.services.jobs.patch(ADMIN, "restore", {"parameters": more})
     answer = await visitor.post(f"{run}/rerun")
     assert answer.headers["Location"].startswith(f"{form}?run=")
+
+
+@pytest.mark.parametrize(
+    ("query", "shown"),
+    [
+        ("REGION=EU", "&#39;EU&#39; is not one of eu, us"),
+        ("REGION=EU", '<option value="EU" selected>'),
+        ("DRY=y", "&#39;y&#39; is neither true nor false"),
+        ("DRY=y", '<option value="y" selected>'),
+        ("DRY=+On", 'value="true" checked'),
+        ("DAY=31.01.2027", 'type="text" id="f-parameters-DAY" name="parameters.DAY" value="31.01'),
+        ("REGOIN=us", "unknown parameter &#39;REGOIN&#39;; the job accepts CUSTOMER, REGION"),
+        ("node=n9", '<option value="n9" selected>n9 (not found)'),
+        ("at=tomorrow", 'name="at" type="text" value="tomorrow"'),
+    ],
+)
+async def test_a_value_in_a_link_is_never_replaced_by_another(visitor, query, shown):
+    await visitor.sign_in("operator")
+    await visitor.office.job("restore", parameters=ASKED)
+    page = await visitor.text(f"/jobs/restore/run?{query}")
+    check_html(page)
+    assert shown in page
+
+
+async def test_running_again_with_other_values_reuses_secrets_of_the_same_job_only(visitor):
+    await visitor.sign_in("operator")
+    office = visitor.office
+    for name in ("restore", "other"):
+        await office.job(name, parameters=[{"name": "KEY", "kind": "secret", "required": True}])
+    first = (await office.run("restore", parameters={"KEY": "hush-hush"}))["id"]
+    hint = "Leave empty to reuse the previous value."
+    assert hint in await visitor.text(f"/jobs/restore/run?run={first}")
+    answer = await visitor.post("/jobs/restore/run", {"run": first, "secret.KEY": ""})
+    again = office.replica.state.run(answer.headers["Location"].removeprefix("/runs/"))
+    assert again.secrets == office.replica.state.run(first).secrets != ()
+
+    assert hint not in await visitor.text(f"/jobs/other/run?run={first}")
+    answer = await visitor.post("/jobs/other/run", {"run": first, "secret.KEY": ""})
+    assert answer.status == 422
 
 
 async def test_a_job_is_run_once_later(visitor):
@@ -117,7 +159,7 @@ async def test_a_part_of_a_flow_runs_again_with_other_values(visitor):
     await visitor.office.finish(part, "failed")
     page = await visitor.text(f"{form}?continue={part}")
     check_html(page)
-    assert 'value="4711"' in page
+    assert "4711</textarea>" in page
 
     answer = await visitor.post(form, **typed | {"parameters.CUSTOMER": "12"}, **{"continue": part})
     page = await answer.text()
