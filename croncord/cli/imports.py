@@ -9,17 +9,21 @@ from croncord.cli.progress import Steps
 from croncord.errors import (
     Conflict,
     CronCordError,
+    Forbidden,
     Invalid,
+    Malformed,
+    NoLeader,
     NotFound,
-    OutcomeUnknown,
+    NotReady,
     TooLarge,
-    Unreachable,
+    Unauthenticated,
 )
 
 Step = tuple[str, Callable[[], Awaitable[object]]]
 """The name of a job and what is to be done with it."""
 
 _ABOUT_ONE_JOB = (Invalid, Conflict, NotFound, TooLarge)
+_NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
 
 
 class Saving:
@@ -47,7 +51,7 @@ class Saving:
                     else:
                         self.done.append(name)
         except CronCordError as error:
-            self._report(is_unknown=isinstance(error, OutcomeUnknown | Unreachable))
+            self._report(is_unknown=not isinstance(error, _NOT_APPLIED))
             raise
         except BaseException:
             self._report(is_unknown=True)

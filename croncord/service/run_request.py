@@ -92,12 +92,15 @@ class RepeatedRuns:
         The request is not validated again: its time may have passed, or the job may have changed.
         """
         state = self._state_client.state
-        run_id = state.keys[f"{job.id}/{key}"]
+        run_id, digest = state.keys[f"{job.id}/{key}"], state.request_digests.get(f"{job.id}/{key}")
         checksums = await read_checksums(files)
-        run = self._runs.row(state, caller, run_id, "run")
-        then = state.job_version(job.id, run.job_version) or job
-        is_same = request.could_have_started(run, then.spec, self._vault)
-        is_same = is_same and await self._has_files(run, checksums)
+        if digest:
+            is_same = digest in request.digests(self._vault, key, checksums)
+        else:
+            run = self._runs.row(state, caller, run_id, "run")
+            then = state.job_version(job.id, run.job_version) or job
+            is_same = request.could_have_started(run, then.spec, self._vault)
+            is_same = is_same and await self._has_files(run, checksums)
         if not is_same:
             raise key_reused(f"run {run_id}")
         return self._runs.started(caller, run_id)

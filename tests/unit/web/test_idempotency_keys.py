@@ -1,0 +1,174 @@
+"""A known idempotency key returns the first result for the same request, and 422 for another."""
+
+import asyncio
+from datetime import timedelta
+from urllib.parse import urlsplit
+
+import aiohttp
+import pytest
+from sample_services import ADMIN
+
+from croncord.errors import Invalid
+from croncord.node.vault import SecretVault
+from croncord.service.run_request import RunRequest
+
+RUN = "/api/v1/jobs/deploy/run"
+KEY = {"Idempotency-Key": "77-1"}
+PARAMETERS = [
+    {"name": "STAGE", "default": "dev"},
+    {"name": "TOKEN", "kind": "secret"},
+    {"name": "DRY", "kind": "boolean"},
+    {"name": "REPORT", "kind": "file"},
+    {"name": "NOTES", "kind": "file"},
+]
+FIRST = {
+    "parameters": {"STAGE": "test", "TOKEN": "hunter2", "DRY": True},
+    "environment": {"REGION": "us"},
+    "node": "n2",
+    "at": "2198-01-31T22:00",
+}
+
+
+@pytest.fixture(params=[4, 3], ids=["with digests", "during an upgrade"])
+async def state(door, request):
+    await door.office.job("deploy", parameters=PARAMETERS, environment={"REGION": "eu"})
+    door.office.replica.state.level = request.param
+    return door.office.replica.state
+
+
+async def started(door, path=RUN, **options):
+    answer = await door.ask("POST", path, headers=KEY, **options)
+    assert answer.status == 202, await answer.text()
+    run = await answer.json()
+    return run.get("id") or run["run"]
+
+
+async def assert_rejected(door, method, path, headers=KEY, **options):
+    status, problem = await door.problem(method, path, headers=headers, **options)
+    assert status == 422
+    assert "was already used for a different request" in problem["detail"]
+    assert problem["hint"].startswith("Use a new key")
+
+
+async def test_any_difference_in_a_run_request_is_rejected(door, state):
+    first = await started(door, json=FIRST)
+    for change in (
+        {"parameters": FIRST["parameters"] | {"STAGE": "prod"}},
+        {"parameters": FIRST["parameters"] | {"TOKEN": "hunter3"}},
+        {"parameters": {"TOKEN": "hunter2", "DRY": True}},
+        {"parameters": {"STAGE": "test", "DRY": True}},
+        {"environment": {"REGION": "asia"}},
+        {"environment": {}},
+        {"node": "n1"},
+        {"node": ""},
+        {"at": "2198-01-31T23:00"},
+        {"at": ""},
+        {"fire_dependents": False},
+    ):
+        await assert_rejected(door, "POST", RUN, json=FIRST | change)
+    reordered = {"DRY": "true", "TOKEN": "hunter2", "STAGE": "test"}
+    assert await started(door, json=FIRST | {"parameters": reordered}) == first
+    assert list(state.open_runs) == [first]
+    assert bool(state.request_digests) == (state.level == 4)
+
+
+async def test_a_retry_survives_an_edit_of_the_job(door, state):
+    first = await started(door, json={"parameters": {"DRY": False}})
+    edited = [{"name": "STAGE", "default": "prod"}, {"name": "NEW", "required": True}]
+    await door.office.services.jobs.patch(ADMIN, "deploy", {"parameters": edited})
+    assert await started(door, json={"parameters": {"DRY": False}}) == first
+
+
+async def test_a_retry_survives_its_start_time(door, state, monkeypatch):
+    first = await started(door, json=FIRST)
+    later = state.open_runs[first].nominal_time + timedelta(seconds=1)
+    monkeypatch.setattr(door.office.clock, "now", lambda: later)
+    again = await door.office.run("deploy", idempotency_key="77-1", **FIRST)
+    assert again["id"] == first
+
+
+def upload(**files):
+    form = aiohttp.FormData()
+    for name, content in files.items():
+        form.add_field(name, content, filename="data.csv")
+    return form
+
+
+async def test_files_are_compared_by_content_and_not_by_encoding(door, state):
+    first = await started(door, data=upload(REPORT=b"1", NOTES=b"2"))
+    assert await started(door, data=upload(NOTES=b"2", REPORT=b"1")) == first
+    for files in ({"REPORT": b"2", "NOTES": b"1"}, {"REPORT": b"1"}):
+        await assert_rejected(door, "POST", RUN, data=upload(**files))
+    assert list(state.open_runs) == [first]
+
+
+async def test_a_webhook_does_not_report_the_test_deployment_for_production(door, state):
+    made = await door.ask("POST", "/api/v1/jobs/deploy/addresses", json={"name": "ci"})
+    path = urlsplit((await made.json())["url"]).path
+    first = await started(door, path, role=None, data={"STAGE": "test"})
+    await assert_rejected(door, "POST", path, role=None, data={"STAGE": "prod"})
+    assert await started(door, path, role=None, data={"STAGE": "test"}) == first
+    assert list(state.open_runs) == [first]
+
+
+async def test_of_two_concurrent_requests_with_one_key_one_is_rejected(office):
+    await office.job("deploy", parameters=[{"name": "STAGE", "pattern": "[a-z]+"}])
+    results = await asyncio.gather(
+        *(
+            office.run("deploy", parameters={"STAGE": stage}, idempotency_key="k")
+            for stage in ("test", "prod")
+        ),
+        return_exceptions=True,
+    )
+    assert {type(result) for result in results} == {dict, Invalid}
+    assert len(office.replica.state.open_runs) == 1
+
+
+def test_digests_depend_on_the_cluster_secret_and_survive_its_rotation():
+    request = RunRequest({}, {"TOKEN": "hunter2"}, "", "", fire_dependents=True)
+    (stored,) = request.digests(SecretVault(b"old"), "k", {})
+    assert stored not in request.digests(SecretVault(b"new"), "k", {})
+    assert stored in request.digests(SecretVault(b"new", accepted=[b"old"]), "k", {})
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "first", "other"),
+    [
+        ("POST", "jobs", {"name": "a", "script": "x"}, {"name": "b", "script": "x"}),
+        ("PATCH", "jobs/backup", {"owner": "a", "tags": ["t"]}, {"owner": "b"}),
+        ("PUT", "secrets/TOKEN", {"value": "first value"}, {"value": "other value"}),
+        (
+            "POST",
+            "jobs/backup/backfill",
+            {"since": "2026-01-01T00:00:00Z", "until": "2026-01-02T00:00:00Z"},
+            {"since": "2026-01-01T00:00:00Z", "until": "2026-01-03T00:00:00Z"},
+        ),
+    ],
+)
+async def test_other_writes_compare_their_bodies(door, method, path, first, other):
+    await door.office.job(schedule="@daily")
+    state, path = door.office.replica.state, f"/api/v1/{path}"
+    answer = await door.ask(method, path, headers=KEY, json=first)
+    applied = state.digest()
+    await assert_rejected(door, method, path, json=other)
+    again = await door.ask(method, path, headers=KEY, json=dict(reversed(first.items())))
+    assert answer.status < 300
+    assert again.status < 300
+    assert state.digest() == applied
+
+
+async def test_raw_bodies_and_preconditions_are_compared(door):
+    await door.office.job()
+    path = "/api/v1/jobs/backup/script"
+    assert (await door.ask("PUT", path, headers=KEY, data=b"one\n")).status == 200
+    await assert_rejected(door, "PUT", path, data=b"two\n")
+    await assert_rejected(door, "PUT", path, headers=KEY | {"If-Match": '"2"'}, data=b"one\n")
+
+
+async def test_a_key_from_before_the_upgrade_still_prevents_a_second_write(door):
+    await door.office.job()
+    state = door.office.replica.state
+    for state.level in (3, 4):
+        answer = await door.ask("PATCH", "/api/v1/jobs/backup", headers=KEY, json={"owner": "a"})
+        assert (await answer.json())["version"] == 2
+    assert state.job_named("backup").version == 2
