@@ -69,6 +69,7 @@ class JobPage:
                 "items"
             ],
             "recipients": self._frame.services.notifications.recipients(caller, job["id"]),
+            "warnings": await jobs.checks.warnings(caller, job["id"], stale=True),
             "versions": await jobs.versions(caller, job["id"]),
             "target": target_words(job["target"]),
             "needs_values": needs_values,
