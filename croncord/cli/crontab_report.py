@@ -25,7 +25,7 @@ def say_understood(items: Sequence[ImportedLine], where: str) -> None:
         say(f"  {paint(words.printable(item.sentence + doubts), colour)}")
         if item.spec:
             say(f"    job {words.cell(item.spec.name)}")
-        elif item.refusal and item.refusal not in item.sentence:
+        if item.refusal and item.refusal not in item.sentence:
             say(paint(f"    not imported: {words.printable(item.refusal)}", "red"))
         if item.kept:
             say(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
