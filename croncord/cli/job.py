@@ -10,10 +10,10 @@ from typing import Any
 from croncord.cli import job_apply, job_backfill, job_edit, job_run, job_versions, words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
+from croncord.cli.job_checks import note_warnings, with_warnings
 from croncord.cli.job_fields import add_field_options, fields_of
 from croncord.cli.output import (
     Column,
-    note,
     say,
     say_bytes,
     say_facts,
@@ -169,13 +169,16 @@ def _last_run(job: dict[str, Any], now: datetime) -> str:
 async def show_job(client: Client, args: argparse.Namespace) -> None:
     """Print one job."""
     job = await client.get(path_of("jobs", args.job))
+    if args.script and not args.json:
+        say_bytes(job["script"].encode())
+        return
+    job = await with_warnings(client, job, job["id"])
     if args.json:
         say_json(job)
-    elif args.script:
-        say_bytes(job["script"].encode())
     else:
         say(_summary(job, datetime.now(UTC)))
         say_facts(_facts(job, datetime.now(UTC)))
+        note_warnings(job.get("warnings", ()))
 
 
 def _summary(job: dict[str, Any], now: datetime) -> str:
@@ -188,6 +191,8 @@ def _summary(job: dict[str, Any], now: datetime) -> str:
         return f"{name} runs next {words.relative(job['next_run'], now)}."
     if job["target"].get("on_boot"):
         return f"{name} runs when its host boots."
+    if job["after"]:
+        return f"{name} runs after {words.upstream(job)}."
     return f"{name} has no upcoming scheduled run."
 
 
@@ -196,7 +201,7 @@ _SHOWN = frozenset(
     | {"target.nodes", "target.labels", "target.strategy", "target.every_node", "overlap"}
     | {"misfire.policy", "misfire.window_seconds", "delivery", "timeout_seconds", "retries.count"}
     | {"expect_within_seconds", "notify.on", "notify.channels", "notify.muted", "user"}
-    | {"working_directory", "environment", "parameters", "script", "paused"}
+    | {"working_directory", "environment", "parameters", "script", "paused", "after", "after_mode"}
 )
 """Fields that `_facts` has a line for; of the others it tells what is not as usual."""
 
@@ -210,6 +215,7 @@ def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
         ("owner", words.cell(job["owner"])),
         ("tags", words.cell(job["tags"])),
         ("schedule", words.cell(job["schedule"])),
+        *((("runs after", words.upstream(job)),) if job["after"] else ()),
         ("time zone", f"{job['timezone']}, DST policy: {job['dst']}"),
         ("start at", words.absolute(job.get("start_at"), now)),
         ("end at", words.absolute(job.get("end_at"), now)),
@@ -275,11 +281,8 @@ def _where(target: dict[str, Any]) -> str:
 async def create_job(client: Client, args: argparse.Namespace) -> None:
     """Create a job from the options."""
     fields = {"name": args.name, **fields_of(args)}
-    told = await client.post(f"{path_of('jobs')}:validate", fields, repeatable=True)
     job = await client.post(path_of("jobs"), fields)
-    job_edit.say_saved(job, "Created", as_json=args.json)
-    for warning in told["warnings"]:
-        note(f"note: {words.printable(warning)}")
+    await job_edit.say_saved(client, job, "Created", as_json=args.json)
 
 
 async def delete_job(client: Client, args: argparse.Namespace) -> None:
@@ -291,7 +294,9 @@ async def delete_job(client: Client, args: argparse.Namespace) -> None:
 async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
     """Stop or continue a job's ticks."""
     job = await client.post(path_of("jobs", args.job, args.verb), repeatable=True)
-    job_edit.say_saved(job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
+    await job_edit.say_saved(
+        client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json
+    )
 
 
 async def show_history(client: Client, args: argparse.Namespace) -> None:

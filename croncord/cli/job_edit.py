@@ -18,6 +18,7 @@ from croncord.cli.job_changes import (
     describe_changes,
     list_changes,
 )
+from croncord.cli.job_checks import note_warnings, with_warnings
 from croncord.cli.job_fields import add_field_options, fields_of
 from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Verbs, add_verb
@@ -87,6 +88,12 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         ),
     )
     edit.add_argument("job", metavar="NAME", help="job name")
+    edit.add_argument(
+        "--name",
+        dest="new_name",
+        metavar="NEW",
+        help="rename the job; it keeps its run history, webhooks and downstream jobs",
+    )
     add_field_options(edit, new=False)
     add_list_options(edit)
 
@@ -94,6 +101,8 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
 async def edit_job(client: Client, args: argparse.Namespace) -> None:
     """Change a job. Variables and labels given as options are added, lists are replaced."""
     fields, changes = fields_of(args), list_changes(args)
+    if args.new_name is not None:
+        fields["name"] = args.new_name
     job = await client.get(path_of("jobs", args.job))
     for remark in apply_list_changes(fields, job, changes):
         note(remark)
@@ -106,14 +115,16 @@ async def edit_job(client: Client, args: argparse.Namespace) -> None:
     if changed is None:
         note("Nothing was changed.")
         return
-    say_saved(changed, "Updated", as_json=args.json)
+    await say_saved(client, changed, "Updated", as_json=args.json)
     if not args.json:
         for line in list(describe_changes(job, changed)) or ["no field changed"]:
             say(f"  {line}")
 
 
-def say_saved(job: dict[str, Any], done: str, *, as_json: bool) -> None:
-    """Tell that a job was saved and when it is due next."""
+async def say_saved(client: Client, job: dict[str, Any], done: str, *, as_json: bool) -> None:
+    """Print that a job was saved, when it runs next, and its warnings."""
+    job = await with_warnings(client, job, job["id"])
+    note_warnings(job.get("warnings", ()))
     if as_json:
         say_json(job)
         return
@@ -124,6 +135,8 @@ def say_saved(job: dict[str, Any], done: str, *, as_json: bool) -> None:
         then = f"No scheduled runs start until you run `croncord job resume {job['name']}`."
     elif job["target"].get("on_boot"):
         then = "It runs when its host boots."
+    elif job["after"]:
+        then = f"It runs after {words.upstream(job)}."
     else:
         then = "It has no upcoming scheduled run."
     say(f"{done} {words.cell(job['name'])}. {then}")

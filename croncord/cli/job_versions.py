@@ -87,4 +87,4 @@ async def restore_version(client: Client, args: argparse.Namespace) -> None:
     """Save an earlier definition again."""
     path = path_of("jobs", args.job, "versions", str(args.version), "restore")
     job = await client.post(path, repeatable=True)
-    say_saved(job, f"Restored version {args.version} of", as_json=args.json)
+    await say_saved(client, job, f"Restored version {args.version} of", as_json=args.json)

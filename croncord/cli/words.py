@@ -90,6 +90,15 @@ def cell(value: Any) -> str:
     return printable(str(value))
 
 
+_CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
+
+
+def upstream(job: dict[str, Any]) -> str:
+    """Name the jobs that start a job: `extract succeeds or cleanup fails`; empty for none."""
+    named = (f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"])
+    return printable((" and " if job.get("after_mode") == "all" else " or ").join(named))
+
+
 def printable(text: str) -> str:
     """Return `text` with everything that is not a printable character escaped."""
     if text.isprintable():
