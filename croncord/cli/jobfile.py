@@ -97,7 +97,7 @@ def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
                 ) from None
             continue
         with contextlib.suppress(ConfigError):
-            yield from (str(job.get("name")) for job in jobs_in(value, str(file)))
+            yield from (str(job["name"]) for job in jobs_in(value, str(file)) if "name" in job)
 
 
 def _parsed(text: str, file: Path, kind: str) -> Any:

@@ -66,7 +66,10 @@ def parse(text: str, kind: str) -> Any:
 
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     """Return the jobs that a file describes, one or many. Raises ConfigError."""
-    jobs = [value] if isinstance(value, dict) and "name" in value else value
+    is_one = isinstance(value, dict) and (
+        "name" in value or ("script" in value and "jobs" not in value)
+    )
+    jobs = [value] if is_one else value
     if isinstance(jobs, dict) and "jobs" in jobs:
         if others := [other for other in jobs if other != "jobs"]:
             raise ConfigError(

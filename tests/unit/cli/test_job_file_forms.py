@@ -59,6 +59,11 @@ def test_a_number_out_of_range_is_rejected(read):
         read("toml", TOML + "environment = {N = 1e999}")
 
 
+def test_a_single_job_without_a_name_is_asked_for_one(read):
+    with pytest.raises(Invalid, match="name: is required"):
+        read("toml", "script = 'true'")
+
+
 def test_short_forms_are_accepted(read):
     job = read(
         "yaml",
