@@ -5,6 +5,7 @@ The state machine, the planner and the notifier look a run's row up here instead
 docs/concurrency.md prints the table.
 """
 
+from datetime import datetime
 from enum import StrEnum
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
@@ -13,8 +14,8 @@ from croncord.domain.lifecycle import Reason, Trigger
 from croncord.domain.model import Job
 from croncord.domain.run import Run
 
-QUEUE_MAX: Final = 1000
-"""Active runs that requests and upstream jobs can create for a job; per node for an every-node job."""
+QUEUE_MAX: Final = 10_000
+"""How many active runs a job can have before requests and upstream jobs get no more."""
 
 
 class Source(StrEnum):
@@ -144,11 +145,20 @@ def pause_when_due(run: Run, job: Job, *, is_cluster_paused: bool) -> Reason | N
     return Reason.PAUSED if is_later and gates.job_pause == "if_later" else None
 
 
+def outside_dates(job: Job, at: datetime) -> str:
+    """Say why the job's start or end date does not allow a run at that time; empty if they do."""
+    if job.spec.start_at is not None and at < job.spec.start_at:
+        return "the job's start date (start_at) has not come yet"
+    if job.spec.end_at is not None and at >= job.spec.end_at:
+        return "the job's end date (end_at) has passed"
+    return ""
+
+
 def needs_approval(gates: Gates, job: Job) -> bool:
-    """Whether a run with these rules needs the approval of a second user."""
+    """Whether the job's `approver` applies to a run with these rules."""
     if gates.approval == "optional":
-        return job.spec.approver != "none" and job.spec.approve_in_workflow
-    return job.spec.approver != "none" and gates.approval != "ignored"
+        return job.spec.approve_in_workflow
+    return gates.approval != "ignored"
 
 
 def queues(run: Run) -> bool:

@@ -1,13 +1,14 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """The outcome of a run, of a job's runs on all nodes, of a workflow run and of a job. Pure.
 
 Success means that everything that had to run did run and succeeded. Run ids sort by nominal time and
 then by a digest, so they say nothing about the order of events.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from graphlib import TopologicalSorter
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, TypeVar
 
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
@@ -34,6 +35,8 @@ WORST_FIRST: Final = (
 )
 _NAMED: Final = 3
 
+T = TypeVar("T")
+
 
 def result_of(run: Run) -> Result:
     """Return how a finished run counts for the jobs that depend on it."""
@@ -51,29 +54,51 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
     """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first."""
     ordered = sorted(runs, key=event_order)
     newest = {run.id for run in _newest(ordered)}
-    downstream: dict[str, list[str]] = {}
-    for run in ordered:
-        for upstream in run.joined or (run.upstream,):
-            downstream.setdefault(upstream, []).append(run.id)
-    stale: set[str] = set()
-    todo = [run.id for run in ordered if run.id not in newest]
-    while todo:
-        found = set(downstream.get(todo.pop(), ())) - stale
-        stale |= found
-        todo += found
+    stale = _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
     return _newest([run for run in ordered if run.id not in stale])
 
 
+def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
+    """Return the ids of the runs that these runs led to, directly or through others."""
+    children: dict[str, set[str]] = {}
+    for run in runs:
+        for upstream in run.joined or (run.upstream,):
+            children.setdefault(upstream, set()).add(run.id)
+    found: set[str] = set()
+    todo = [*run_ids]
+    while todo:
+        fresh = children.get(todo.pop(), set()) - found
+        found |= fresh
+        todo += fresh
+    return found
+
+
 def _newest(ordered: Sequence[Run]) -> list[Run]:
-    """Return the last run of each lane and node. A run for no particular node stands for all."""
-    lanes: dict[tuple[str, str, str], dict[str, str]] = {}
-    for run in ordered:
-        lane = lanes.setdefault((run.job_id, run.flow_id, run.inherited.lane), {})
-        if not run.target or "" in lane:
-            lane.clear()
-        lane[run.target] = run.id
-    kept = {run_id for lane in lanes.values() for run_id in lane.values()}
-    return [run for run in ordered if run.id in kept]
+    return newest_in_slots(ordered, lambda run: f"{run.job_id} {run.flow_id} {run.slot}")
+
+
+def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
+    """Return the last item of each slot, in the given order.
+
+    A slot also stands for the more specific ones, `a` for `a/n1` and `a/n2`: a step that is skipped
+    has one run record, and its rerun has one per node.
+    """
+    later: set[str] = set()
+    above_later: set[str] = set()
+    kept: list[T] = []
+    for item in reversed(ordered):
+        slot = slot_of(item)
+        above = [slot[:index] for index, character in enumerate(slot) if character == "/"]
+        if slot not in later and slot not in above_later and later.isdisjoint(above):
+            kept.append(item)
+        later.add(slot)
+        above_later.update(above)
+    return kept[::-1]
+
+
+def slots_overlap(first: str, second: str) -> bool:
+    """Whether two slots are the same, or one stands for the other."""
+    return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
 
 
 class GroupOutcome(NamedTuple):
@@ -96,17 +121,21 @@ class GroupOutcome(NamedTuple):
 
     @property
     def succeeded(self) -> bool:
-        """Whether all runs succeeded."""
-        return self.state is RunState.SUCCEEDED
+        """Whether all runs succeeded, and no node's record is missing: it may have been the failure."""
+        return self.state is RunState.SUCCEEDED and self._total == len(self.runs)
+
+    @property
+    def _total(self) -> int:
+        return max(len(self.runs), *(run.shard_count for run in self.runs))
 
     @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
-        state, total = self.state.replace("_", " "), len(self.runs)
+        state, total = self.state.replace("_", " "), self._total
         if total == 1:
             return state
         count = sum(run.state is self.state for run in self.runs)
-        if len({run.target for run in self.runs if run.target}) == total:
+        if len({run.target for run in self.runs if run.target}) == len(self.runs):
             return f"{state} on {count} of {total} nodes"
         return f"{state} in {count} of {total} runs"
 
@@ -196,17 +225,12 @@ def _step_with_runs(
 ) -> StepOutcome:
     run = group.run
     result: StepResult = "open" if group.is_open else result_of(run)
-    if result == "success" and _has_fewer_nodes(group.runs):
+    if result == "success" and not group.succeeded:
         return StepOutcome(run.job_id, run.job, "not_run", group, "some nodes have no run record")
     text = ""
     if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
         text = _unmet(job, earlier)
     return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
-
-
-def _has_fewer_nodes(runs: Sequence[Run]) -> bool:
-    """Whether retention has deleted the records of some nodes, which may have been the failures."""
-    return len({run.target for run in runs}) < min(run.shard_count for run in runs)
 
 
 def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:

@@ -151,16 +151,20 @@ class GivenSecret(Value, frozen=True, kw_only=True):
 
 
 class Inherited(Value, frozen=True, kw_only=True):
-    """What a step takes over from the earlier steps of its workflow run."""
+    """What the steps of a workflow run pass on; see `croncord.state.inheritance`."""
 
     values: dict[str, str] = msgspec.field(default_factory=dict)
-    """Their parameters, including those that this step does not declare but a later one may."""
+    """The parameters that the workflow run was given, also those that only a later step declares."""
+    secrets: tuple[GivenSecret, ...] = ()
+    given: GivenFiles | None = None
     lane: str = ""
-    """Identifies the path that led to this run, where a job runs several times in one workflow run.
-    A rerun of any step on that path leads to a run in the same lane."""
+    """The path that led to this run, as `DIGEST OF THE JOBS/NODE/NODE`: a job can run several times
+    in one workflow run. A rerun of any step on that path leads to a run in the same lane."""
     is_backfill: bool = False
     started_by: str = ""
     """The user who started the workflow run, and therefore cannot approve its steps."""
+    rerun_at: datetime | None = None
+    """When this step or one upstream of it was last rerun."""
 
 
 NOTHING_INHERITED: Final = Inherited()
@@ -253,6 +257,11 @@ class Run(Value, frozen=True, kw_only=True):
         return self.flow or self.id
 
     @property
+    def slot(self) -> str:
+        """Its lane and node: of a job's runs in one workflow run, the newest in each slot counts."""
+        return f"{self.inherited.lane}/{self.target}" if self.target else self.inherited.lane
+
+    @property
     def never_started(self) -> bool:
         """Whether it stands for a tick that launched nothing."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
@@ -289,8 +298,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
     """The end of one run that a join waits for."""
 
     run: str
-    lane: str = ""
-    target: str = ""
+    slot: str = ""
     result: Literal["success", "failure", "skipped"]
     decided_at: datetime | None = None
 
@@ -303,7 +311,7 @@ class FlowEnd(Value, frozen=True, kw_only=True):
     failed: dict[str, str] = msgspec.field(default_factory=dict)
     """Targets whose last run did not succeed, with that run; an empty one for any node."""
     steps: Annotated[tuple[StepEnd, ...], since(4)] = ()
-    """The newest run of each lane and node. Replaces `failed`."""
+    """The newest run of each slot. Replaces `failed`."""
 
 
 class Flow(Value, frozen=True, kw_only=True):

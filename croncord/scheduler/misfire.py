@@ -106,7 +106,7 @@ def was_caught_up(run: Run, lateness: Lateness) -> bool:
 
 
 def waits_for_its_turn(job: Job, *, is_late: bool) -> bool:
-    """Whether a run waits for the one in hand, or for a lock, where others are skipped.
+    """Whether a late run waits for the job's active run where others are skipped.
 
     Who wants all late ticks to run gets them one after the other if they may not run side by side.
     """

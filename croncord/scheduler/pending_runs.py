@@ -4,10 +4,14 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from croncord.domain import start_window
+from croncord.domain.gates import gates_of, queues
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
+from croncord.domain.outcome import event_order
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
+from croncord.errors import ScheduleError
+from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.placement import Placed, Placer
@@ -65,6 +69,13 @@ class _Beside(NamedTuple):
 
     active: list[Run]
     newest_queued: str
+    """The run that replaces the other queued ones under `overlap = "replace"`."""
+
+
+def _newest_queued(runs: list[Run]) -> str:
+    queued = (it for it in runs if it.is_queued and gates_of(it).overlap != "always_queue")
+    newest = max(queued, key=lambda it: (it.nominal_time, event_order(it), it.id), default=None)
+    return newest.id if newest else ""
 
 
 class Waiting:
@@ -187,7 +198,9 @@ class Waiting:
             self._begin(run)
             return
         job = self._state.job_version(run.job_id, run.job_version)
-        if job is None or (self._may_start(run, job) and self._gets_locks(run, job)):
+        if job is None or (
+            self._may_start(run, job) and self._gets_locks(run) and self._is_allowed_now(run)
+        ):
             self._place(run)
 
     def _begin(self, run: Run) -> None:
@@ -200,28 +213,40 @@ class Waiting:
         else:
             self._begun.append(run.id)
 
-    def _gets_locks(self, run: Run, job: Job) -> bool:
-        """Whether all its locks are free; if not it waits, or is skipped as its overlap policy says."""
-        blocker = self._locks.blocker(run.id, run.locks)
-        if not blocker:
+    def _gets_locks(self, run: Run) -> bool:
+        """Whether all its locks are free; if not, it waits for them."""
+        if not self._locks.blocker(run.id, run.locks):
             return True
-        if self._is_skipped(run, job) and run.trigger is not Trigger.BACKFILL:
-            self._conclude(run, RunState.SKIPPED, Reason.LOCK_HELD, blocker)
-        else:
-            self._locks.wait(run.id, run.locks)
+        self._locks.wait(run.id, run.locks)
         return False
+
+    def _is_allowed_now(self, run: Run) -> bool:
+        """Skip a run whose turn has come at a time that the job's calendars or dates do not allow."""
+        gates, job = gates_of(run), self._state.jobs.get(run.job_id)
+        if gates.calendar != "start_time" or run.attempt > 1 or job is None:
+            return True
+        if self._state.level < 4:  # older releases would not send the notification
+            return True
+        try:
+            cause = skip_cause(self._state, job, gates, self._facts.now)
+        except ScheduleError as error:  # a time zone that this node does not know
+            cause = Reason.CALENDAR, error.message
+        if cause is not None:
+            self._conclude(run, RunState.SKIPPED, *cause)
+        return cause is None
 
     def _may_start(self, run: Run, job: Job) -> bool:
         """Apply the overlap policy to a run that waits, also to one asked for by hand.
 
         Runs of a backfill are outside of it: they have a limit of their own.
         """
-        if run.trigger is Trigger.BACKFILL:
+        overlap = gates_of(run).overlap
+        if overlap == "own_limit":
             return self._backfills.has_turn(run)
         if job.spec.overlap == "allow":
             return True
         beside = self._beside(run, job)
-        if job.spec.overlap == "replace":
+        if job.spec.overlap == "replace" and overlap != "always_queue":
             self._replace(run, beside)
         elif beside.active and self._is_skipped(run, job):
             detail = f"run {beside.active[0].id} was still active"
@@ -236,19 +261,19 @@ class Waiting:
             runs = [run, *overlapping_runs(self._state, job, run.id, run.target)]
             known[key] = _Beside(
                 active=[it for it in runs if it.is_active or it.id in self._started],
-                newest_queued=max(it.id for it in runs if it.is_queued),
+                newest_queued=_newest_queued(runs) if job.spec.overlap == "replace" else "",
             )
         return known[key]
 
     def _is_skipped(self, run: Run, job: Job) -> bool:
-        """Whether it is skipped rather than wait for a run in hand or a lock."""
-        is_late = was_caught_up(run, self._lateness)
-        waits = run.attempt > 1 or waits_for_its_turn(job, is_late=is_late)
-        return job.spec.overlap == "skip" and not waits
+        """Whether it is skipped rather than wait for the job's active run."""
+        if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
+            return False
+        return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
     def _replace(self, run: Run, beside: _Beside) -> None:
         """End what an earlier tick started; of those that wait only the newest goes on."""
-        if beside.newest_queued > run.id:
+        if beside.newest_queued != run.id:
             self._conclude(run, RunState.SKIPPED, Reason.REPLACED)
             return
         for other in beside.active:

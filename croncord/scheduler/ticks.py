@@ -12,12 +12,14 @@ from itertools import chain, islice, takewhile
 import msgspec
 
 from croncord.calendars import closed_by
+from croncord.domain.gates import GATES, Source, gates_of
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 from croncord.domain.ticks import due_at, scheduled_values, tick_run_id, undecided_ticks
 from croncord.errors import ScheduleError
+from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
@@ -97,7 +99,7 @@ class _Ticking:
     def __init__(
         self, state: ClusterState, placer: Placer, locks: LockQueue, job: Job, lateness: Lateness
     ) -> None:
-        self._paused = state.paused
+        self._state = state
         self._placer = placer
         self._locks = locks
         self._job = job
@@ -116,6 +118,11 @@ class _Ticking:
         )
         self._queued = Counter(
             overlap_scope(job.spec.target, run.target) for run in in_turn if run.is_queued
+        )
+        self._queued_scheduled = Counter(
+            overlap_scope(job.spec.target, run.target)
+            for run in in_turn
+            if run.is_queued and run.attempt == 1 and gates_of(run).locks == "one_waits"
         )
         self._in_hand = {overlap_scope(job.spec.target, run.target): run.id for run in in_turn}
         self._starts = starts(job.spec.misfire, lateness, runs)
@@ -163,15 +170,8 @@ class _Ticking:
         # What is due just now comes after the late ones that are to run first, and not to nothing.
         follows = bool(launched) and waits_for_its_turn(self._job, is_late=True)
         trigger = Trigger.CATCH_UP if late or follows else Trigger.SCHEDULE
-        if self._job.spec.paused:
-            yield self._final(tick, RunState.SKIPPED, Reason.PAUSED, Trigger.SCHEDULE)
-        elif self._paused:
-            yield self._final(tick, RunState.SKIPPED, Reason.CLUSTER_PAUSED, Trigger.SCHEDULE)
-        elif closed := closed_by(self._calendars, tick):
-            detail = f"the calendar {closed}"
-            yield self._final(
-                tick, RunState.SKIPPED, Reason.CALENDAR, Trigger.SCHEDULE, detail=detail
-            )
+        if cause := skip_cause(self._state, self._job, GATES[Source.SCHEDULE], tick):
+            yield self._final(tick, RunState.SKIPPED, cause[0], Trigger.SCHEDULE, detail=cause[1])
         elif late and tick not in launched:
             reason, detail = self._lateness.reason(tick)
             yield self._final(tick, RunState.MISSED, reason, Trigger.SCHEDULE, detail=detail)
@@ -213,15 +213,14 @@ class _Ticking:
         verdict = self._overlap(target, waits=waits)
         detail = f"run {self._in_hand[target]} was still active" if target in self._in_hand else ""
         placed: Placed | Reason | None = None
-        if verdict is True:
-            detail = self._locks.blocker(run, self._job.spec.locks)
-            if not detail:
-                placed = self._placer.place(self._job, run, target=target)
-            elif self._job.spec.overlap == "skip" and not waits:
-                verdict = Reason.LOCK_HELD
-            else:
-                placed = Reason.LOCK_HELD
-                self._locks.wait(run, self._job.spec.locks)
+        blocker = self._locks.blocker(run, self._job.spec.locks)
+        if blocker and self._has_lock_waiter(target, verdict=verdict, is_late=is_late):
+            verdict, detail = Reason.LOCK_HELD, blocker
+        elif verdict is True and blocker:
+            placed, detail = Reason.LOCK_HELD, blocker
+            self._locks.wait(run, self._job.spec.locks)
+        elif verdict is True:
+            placed, detail = self._placer.place(self._job, run, target=target), ""
         if isinstance(verdict, Reason):
             return self._final(
                 tick,
@@ -234,11 +233,22 @@ class _Ticking:
             )
         if isinstance(placed, Placed):
             self._locks.grant(run, self._job.spec.locks)
-        (self._active if isinstance(placed, Placed) else self._queued)[target] += 1
+            self._active[target] += 1
+        else:
+            self._queued[target] += 1
+            self._queued_scheduled[target] += 1
         self._in_hand.setdefault(target, run)
         return self._pending(
             tick, starts_at, trigger, placed, target=target, shard=shard, detail=detail
         )
+
+    def _has_lock_waiter(self, target: str, *, verdict: bool | Reason, is_late: bool) -> bool:
+        """Whether a scheduled run is skipped because an earlier run of the job waits for a lock."""
+        spec = self._job.spec
+        if isinstance(verdict, Reason):
+            return not self._active[target]
+        wants_all = is_late and spec.misfire.policy == "run_all"
+        return spec.overlap == "allow" and self._queued_scheduled[target] > 0 and not wants_all
 
     def _overlap(self, target: str, *, waits: bool) -> bool | Reason:
         """Return True to start now, False to wait for what is in hand, or why it is skipped."""

@@ -1,14 +1,27 @@
-"""Flows: what one trigger set off, part by part; and going on from a part that did not succeed."""
+"""Workflow runs: their outcome and steps, and repeating a step (rerun and resume)."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from graphlib import TopologicalSorter
+import secrets
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from statistics import median
-from typing import Any, Final, Literal
+from typing import Any, Final, NamedTuple
 
-from croncord.domain.lifecycle import Reason, RunState
+import msgspec
+
+from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
+from croncord.domain.outcome import (
+    GroupOutcome,
+    StepOutcome,
+    WorkflowOutcome,
+    WorkflowState,
+    current_runs,
+    event_order,
+    group_outcome,
+    workflow_outcome,
+)
 from croncord.domain.preview import iso_utc
-from croncord.domain.run import Run
+from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, Inherited, Run
 from croncord.domain.run import run_id as id_of_run
 from croncord.domain.run_summary import RunSummary
 from croncord.domain.validation import environment_errors
@@ -17,33 +30,25 @@ from croncord.ports import Ledger, RunFilter, Vault
 from croncord.service.caller import Caller
 from croncord.service.given_files import Files, GivenFilesService
 from croncord.service.hidden_jobs import job_in_reach, run_in_reach, text_in_reach
-from croncord.service.lookup import job_ids_in_reach, open_runs_of, require_variables, sees
+from croncord.service.lookup import job_ids_in_reach, require_variables, sees
 from croncord.service.patterns import PatternChecker
 from croncord.service.pending_reason import waits_for
-from croncord.service.run_values import run_values
+from croncord.service.run_values import RunValues, run_values
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, RunView, Time, View, run_json
+from croncord.state.commands import TriggerRun
 from croncord.state.flow_commands import ContinueFlow
-from croncord.state.state import ClusterState, join_names
+from croncord.state.joins import joins_after, with_end
+from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
 ROWS_MAX: Final = 1000
-"""So many runs of a flow are told; the newest, by the order of their ids."""
+"""The view of a workflow run lists so many of its newest runs. Its outcome counts all."""
+_ALL_ROWS: Final = 1_000_000
 _ENOUGH: Final = 3
 """From so many runs on it is known how long a job usually takes."""
 WAITING, NOT_STARTED = "waiting", "not_started"
-_BAD: Final = (
-    RunState.FAILED,
-    RunState.TIMED_OUT,
-    RunState.LOST,
-    RunState.KILLED,
-    RunState.MISSED,
-)
-_SHOWN: Final = (RunState.RUNNING, RunState.PENDING, *_BAD, RunState.SKIPPED, RunState.SUCCEEDED)
-"""Of several runs of a part, that in the first of these states tells how it stands."""
-_End = Literal["open", "success", "failure", "none"]
-"""How a part ended; none when nothing ran."""
 
 
 class FlowPart(View, frozen=True, kw_only=True):
@@ -54,6 +59,10 @@ class FlowPart(View, frozen=True, kw_only=True):
     state: str
     """That of its runs: the open one, else the worst. Before it has any `waiting`, or `not_started` when
     it will have none."""
+    summary: str
+    """For several runs, for example `failed on 1 of 4 nodes`; otherwise empty."""
+    is_needed: bool
+    """False if the step's condition was not met, so that it did not have to run."""
     after: list[str]
     """The jobs of the flow that it runs after."""
     after_mode: str
@@ -75,7 +84,11 @@ class FlowView(View, frozen=True, kw_only=True):
 
     flow: str
     state: str
-    """`running` while something is open, else `succeeded` or `failed`."""
+    """`running`; `succeeded` if every step that had to run succeeded; otherwise `failed`."""
+    outcome: WorkflowState
+    """Like `state`, but `incomplete` if no step failed and a step was skipped or never started."""
+    summary: str
+    """For example `2 of 5 steps succeeded`."""
     nominal_time: Time
     parts: list[FlowPart]
     """Each after those that it runs after."""
@@ -106,40 +119,68 @@ class FlowService:
         self._given_files = given_files
 
     async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
-        """Return the flow to which a run belongs, as far as the caller sees it."""
+        """Return the workflow run that a run belongs to.
+
+        The state is that of all steps; the steps are those that the caller may see.
+        """
         agreed = await self._state_client.read(stale=stale)
         asked = self._runs.row(agreed, caller, run_id)
-        rows = self._rows(agreed, caller, self._flow_id(agreed, asked))
+        rows = self._rows(agreed, self._row(agreed, asked.id).flow_id)
+        jobs = _jobs(agreed, rows)
+        whole = shown = workflow_outcome(rows, jobs)
+        if caller.is_limited:
+            seen = job_ids_in_reach(agreed, caller)
+            rows = [run for run in rows if seen is None or run.job_id in seen]
+            visible = (job for job in jobs.values() if sees(caller, job))
+            jobs = {job.id: job_in_reach(agreed, caller, job) for job in visible}
+            shown = _restricted(whole, workflow_outcome(rows, jobs))
         by_job: dict[str, list[Run]] = {}
         for run in rows[:ROWS_MAX]:
-            by_job.setdefault(run.job_id, []).append(run)
-        jobs = _jobs(agreed, caller, by_job)
+            by_job.setdefault(run.job_id, []).append(
+                run_in_reach(agreed, self._ledger, caller, run)
+            )
         recent = await self._runs.recent(caller, jobs)
+        names = {step.job for step in shown.steps}
         parts = []
-        ends: dict[str, _End] = {}
-        for job_id in _in_order(jobs, by_job):
-            runs = by_job.get(job_id, [])
-            part = _part(job_id, jobs.get(job_id), runs, ends)
-            waiting = next((run for run in runs if run.state is RunState.PENDING), None)
-            if waiting:
+        for step in shown.steps:
+            runs = by_job.get(step.job_id, [])
+            part = _part(step, jobs.get(step.job_id), runs, names)
+            if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 part["text"] = self._waits(agreed, caller, waiting)
-            parts.append(part | {"usual_ms": _usual_ms(recent.get(job_id, []))})
-        is_open = any(run.is_open for run in rows)
-        is_bad = any(end == "failure" for end in ends.values())
+            parts.append(part | {"usual_ms": _usual_ms(recent.get(step.job_id, []))})
+        hidden = "" if shown.state == whole.state else "; you cannot access the other steps"
         return {
             "flow": asked.flow_id,
-            "state": "running" if is_open else "failed" if is_bad else "succeeded",
+            "state": "failed" if whole.state == "incomplete" else whole.state,
+            "outcome": whole.state,
+            "summary": shown.text + hidden,
             "nominal_time": iso_utc(asked.nominal_time),
             "parts": parts,
             "is_more": len(rows) > ROWS_MAX,
         }
+
+    def group(self, run_id: str) -> GroupOutcome:
+        """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
+        agreed = self._state_client.state
+        run = self._row(agreed, run_id)
+        return group_outcome(self._rows(agreed, run.flow_id, run.job_id) or [run])
+
+    def workflow(self, run_id: str) -> WorkflowOutcome:
+        """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
+        agreed = self._state_client.state
+        rows = self._rows(agreed, self._row(agreed, run_id).flow_id)
+        return workflow_outcome(rows, _jobs(agreed, rows))
 
     def is_of_several(self, caller: Caller, run_id: str) -> bool:
         """Whether a run belongs to a flow of more than itself, by this node's own copy."""
         agreed = self._state_client.state
         run = self._runs.row(agreed, caller, run_id)
         follow = run.fire_dependents and agreed.jobs_after(run.job)
-        return bool(run.flow or follow or len(self._rows(agreed, caller, run.id, limit=2)) > 1)
+        if run.upstream or run.shard_count > 1 or follow:
+            return True
+        seen = job_ids_in_reach(agreed, caller)
+        others = {it.job_id for it in self._rows(agreed, run.flow_id)} - {run.job_id}
+        return any(seen is None or job_id in seen for job_id in others)
 
     async def go_on(
         self,
@@ -150,16 +191,12 @@ class FlowService:
         parameters: Mapping[str, Any] | None = None,
         files: Files | None = None,
     ) -> Json:
-        """Run a part that did not succeed again in its flow; what waits for it goes on then.
+        """Resume a workflow run from a step that did not succeed.
 
         Twice for the same run gives the first answer. `environment` takes the place of the run's own,
         `parameters` that of single values.
         """
-        agreed = await self._state_client.read()
-        run = self._runs.row(agreed, caller, run_id, "run")
-        job = agreed.jobs.get(run.job_id)
-        if job is None:
-            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
+        run, job = await self._repeatable(caller, run_id)
         if run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
@@ -170,7 +207,7 @@ class FlowService:
                 f"cannot retry the workflow from this run because its state is {run.state}",
                 hint=hint,
             )
-        if run.target and run.target not in agreed.nodes:
+        if run.target and run.target not in self._state_client.state.nodes:
             raise Conflict(
                 f"node {run.target} is no longer in the cluster",
                 hint="Retry the workflow from a later step.",
@@ -179,63 +216,138 @@ class FlowService:
         require_variables(caller, job, environment)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
-        files = await self._given_files.of_earlier(run, job.spec, files or {})
+        new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
+        inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
+        async with inputs as (values, given):
+            return await self._repeat(caller, run, values, given)
+
+    async def rerun(self, caller: Caller, run_id: str) -> Json:
+        """Run a run's job again with the same inputs, in the same workflow run.
+
+        Where the run cannot be superseded, start a new workflow run with its parameters instead.
+        """
+        run, job = await self._repeatable(caller, run_id)
+        require_variables(caller, job, run.environment)
+        agreed, now = self._state_client.state, self._state_client.now()
+        target = run.target if run.target in agreed.nodes else ""
+        if run.upstream and run.is_open:
+            raise Conflict(
+                f"cannot rerun a workflow step that is {run.state}",
+                hint="Wait for the run to finish, or kill it.",
+            )
+        supersedes = bool(run.upstream) or (
+            agreed.level >= 4 and not run.is_open and run.nominal_time <= now
+        )
+        key = f"manual:{secrets.token_hex(8)}"
+        new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
+        inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
+        async with inputs as (values, given):
+            if supersedes:
+                run = msgspec.structs.replace(run, target=target)
+                return await self._repeat(caller, run, values, given, rerun_id=new_id)
+            value = await self._state_client.propose(
+                lambda at: TriggerRun(
+                    at=at,
+                    by=caller.name,
+                    job_id=run.job_id,
+                    run_id=new_id if given else id_of_run(run.job_id, at, key, target),
+                    environment=values.environment,
+                    secrets=values.secrets,
+                    given=given,
+                    node=target,
+                )
+            )
+            return self._runs.started(caller, value)
+
+    async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
+        """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""
+        agreed = await self._state_client.read()
+        run = self._row(agreed, self._runs.row(agreed, caller, run_id, "run").id)
+        job = agreed.jobs.get(run.job_id)
+        if job is None:
+            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
+        return run, job
+
+    @asynccontextmanager
+    async def _inputs(
+        self, caller: Caller, job: Job, run: Run, new_id: str, changes: "_Changes"
+    ) -> AsyncIterator[tuple[RunValues, GivenFiles | None]]:
+        """Validate the values of a repetition and store its input files."""
+        files = await self._given_files.of_earlier(run, job.spec, changes.files or {})
         values = await run_values(
             job.spec,
             self._vault,
-            environment,
-            parameters or {},
+            changes.environment,
+            changes.parameters or {},
             patterns=self._patterns,
             caller=caller,
             kept=run.secrets,
             files=files,
         )
-        agreed_row = self._row(agreed, run.id) or run  # with the runs that the caller does not see
-        new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
         async with self._given_files.kept_for(new_id, files) as given:
-            value = await self._state_client.propose(
-                lambda at: ContinueFlow(
-                    at=at,
-                    by=caller.name,
-                    job_id=run.job_id,
-                    failed_run=run.id,
-                    flow=agreed_row.flow_id,
-                    nominal_time=run.nominal_time,
-                    environment=values.environment,
-                    secrets=values.secrets,
-                    given=given,
-                    target=run.target,
-                    shard_index=run.shard_index,
-                    shard_count=run.shard_count,
-                    upstream=agreed_row.upstream,
-                    joined=agreed_row.joined,
-                    fire_dependents=run.fire_dependents,
-                )
+            yield values, given
+
+    async def _repeat(
+        self,
+        caller: Caller,
+        run: Run,
+        values: RunValues,
+        given: GivenFiles | None,
+        *,
+        rerun_id: str = "",
+    ) -> Json:
+        agreed = self._state_client.state
+        inherited, ends = NOTHING_INHERITED, None
+        if agreed.level >= 4:
+            inherited = msgspec.structs.replace(
+                _inherited(run, values, given),
+                started_by=caller.name,
+                rerun_at=self._state_client.now(),
             )
-        return self._runs.started(caller, value)
+            if run.flow_id not in agreed.flows:
+                ends = _ends(agreed, self._rows(agreed, run.flow_id))
+        value = await self._state_client.propose(
+            lambda at: ContinueFlow(
+                at=at,
+                by=caller.name,
+                job_id=run.job_id,
+                failed_run=run.id,
+                flow=run.flow_id,
+                nominal_time=run.nominal_time,
+                environment=values.environment,
+                secrets=values.secrets,
+                given=given,
+                target=run.target,
+                shard_index=run.shard_index,
+                shard_count=run.shard_count,
+                upstream=run.upstream,
+                joined=run.joined,
+                fire_dependents=run.fire_dependents,
+                rerun_id=rerun_id,
+                inherited=inherited,
+                ends=ends,
+            )
+        )
+        started = (
+            value if isinstance(value, str) else run_in_reach(agreed, self._ledger, caller, value)
+        )
+        return self._runs.started(caller, started)
 
-    def _row(self, agreed: ClusterState, run_id: str) -> Run | None:
-        return agreed.open_runs.get(run_id) or self._ledger.get(run_id) or agreed.run(run_id)
+    def _row(self, agreed: ClusterState, run_id: str) -> Run:
+        run = agreed.open_runs.get(run_id) or self._ledger.get(run_id) or agreed.run(run_id)
+        if run is None:
+            raise NotFound(f"run {run_id[:64]!r} not found")
+        return run
 
-    def _flow_id(self, agreed: ClusterState, run: Run) -> str:
-        """Return the flow of a run, also when the caller does not see who began it."""
-        return (self._row(agreed, run.id) or run).flow_id
-
-    def _rows(
-        self, agreed: ClusterState, caller: Caller, flow_id: str, *, limit: int = ROWS_MAX + 1
-    ) -> list[Run]:
-        """Return the runs of a flow that the caller sees, the newest first."""
-        seen = job_ids_in_reach(agreed, caller)
-        found = {
-            run.id: run
-            for run in self._ledger.page(RunFilter(flow=flow_id, job_ids=seen), limit=limit)
-        }
-        first = self._row(agreed, flow_id)
-        if first is not None and (seen is None or first.job_id in seen):
+    def _rows(self, agreed: ClusterState, flow_id: str, job_id: str = "") -> list[Run]:
+        """Return the runs of a workflow run, or those of one job in it, the newest first."""
+        where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
+        found = {run.id: run for run in self._ledger.page(where, limit=_ALL_ROWS)}
+        if first := self._ledger.get(flow_id) or agreed.run(flow_id):
             found[first.id] = first
-        found |= {r.id: r for r in open_runs_of(agreed, seen) if r.flow_id == flow_id}
-        rows = sorted(found.values(), key=lambda run: (run.decided_at, run.id), reverse=True)
-        return [run_in_reach(agreed, self._ledger, caller, run) for run in rows[:limit]]
+        found |= {run.id: run for run in agreed.runs_of_flow(flow_id)}
+        rows = (run for run in found.values() if job_id in ("", run.job_id))
+        return sorted(rows, key=event_order, reverse=True)
 
     def _waits(self, agreed: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()
@@ -243,60 +355,87 @@ class FlowService:
         return text_in_reach(agreed, self._ledger, caller, step.text)
 
 
-def _jobs(
-    agreed: ClusterState, caller: Caller, by_job: Mapping[str, Sequence[Run]]
-) -> dict[str, Job]:
-    """Return the jobs of the flow, with those that may follow; they were there when it began."""
-    begun = min(run.decided_at for runs in by_job.values() for run in runs)
-    found = {job_id: agreed.jobs[job_id] for job_id in by_job if job_id in agreed.jobs}
-    todo = [job for job_id, job in found.items() if by_job[job_id][0].fire_dependents]
-    while todo and len(found) < ROWS_MAX:
+class _Changes(NamedTuple):
+    """The inputs of a repetition, where they may differ from those of the earlier run."""
+
+    environment: Mapping[str, str]
+    parameters: Mapping[str, Any] | None = None
+    files: Files | None = None
+
+
+def _inherited(run: Run, values: RunValues, given: GivenFiles | None) -> Inherited:
+    """Return what a repetition passes on: what the earlier run did, with the values that changed."""
+    before = run.inherited
+    changed = dict(values.environment.items() - run.environment.items())
+    sealed = {secret.name: secret for secret in (*before.secrets, *values.secrets)}
+    return msgspec.structs.replace(
+        before,
+        values=before.values | changed,
+        secrets=tuple(sealed.values()),
+        given=given or before.given,
+        is_backfill=before.is_backfill or run.trigger is Trigger.BACKFILL,
+    )
+
+
+def _ends(agreed: ClusterState, rows: Iterable[Run]) -> Flow | None:
+    """Return what the state would remember of these runs for joins; None if there is no join."""
+    by_job: dict[str, list[Run]] = {}
+    for run in current_runs(rows):
+        if run.job_id in agreed.jobs:
+            by_job.setdefault(run.job_id, []).append(run)
+    ends = {
+        job_id: with_end(None, finished)
+        for job_id, runs in by_job.items()
+        if joins_after(agreed, agreed.jobs[job_id])
+        and (finished := [run for run in runs if not run.is_open])
+    }
+    decided = tuple(job_id for job_id, runs in by_job.items() if runs[0].joined)
+    return Flow(ends=ends, decided=decided) if ends else None
+
+
+def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
+    """Return the jobs of a workflow run, with those that may follow and existed when it began."""
+    begun = min(run.decided_at for run in rows)
+    found = {run.job_id: agreed.jobs[run.job_id] for run in rows if run.job_id in agreed.jobs}
+    starting = {run.job_id for run in rows if run.fire_dependents}
+    todo = [job for job in found.values() if job.id in starting]
+    while todo:
         for job in agreed.jobs_after(todo.pop().name):
             if job.id not in found and job.created_at <= begun:
                 found[job.id] = job
                 todo.append(job)
-    return {
-        job.id: job_in_reach(agreed, caller, job) for job in found.values() if sees(caller, job)
-    }
+    return found
 
 
-def _in_order(jobs: Mapping[str, Job], by_job: Iterable[str]) -> Iterable[str]:
-    """Return the ids of the parts, each after those that it runs after."""
-    ids = {job.name: job.id for job in jobs.values()}
-    graph = {
-        job.id: [ids[entry.job] for entry in job.spec.after if entry.job in ids]
-        for job in jobs.values()
-    }
-    return TopologicalSorter({**dict.fromkeys(by_job, ()), **graph}).static_order()
+def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOutcome:
+    """Return the visible steps with their true results, and with texts that name only visible jobs."""
+    true = {step.job_id: step for step in whole.steps}
+    steps = []
+    for step in visible.steps:
+        known = true.get(step.job_id, step)
+        steps.append(known._replace(text=step.text if step.result == known.result else ""))
+    return WorkflowOutcome(tuple(steps))
 
 
-def _part(job_id: str, job: Job | None, runs: Sequence[Run], ends: dict[str, _End]) -> Json:
-    """Return a job's part in a flow; `ends` are those of the parts before it, and gets its own."""
-    newest = {run.target: run for run in reversed(runs)}
-    name = job.name if job is not None else runs[0].job
-    was_skipped = bool(runs) and runs[0].reason is Reason.DEPENDENCY_FAILED
-    is_due_again = was_skipped and job is not None and _to_come(job, ends)[0] == WAITING
-    if runs and not is_due_again:
-        worst = min(newest.values(), key=lambda run: _SHOWN.index(run.state))
-        state, text = str(worst.state), ""
-        ends_as = _end(newest.values())
-        if worst.reason is Reason.DEPENDENCY_FAILED and job is not None:
-            text = _unmet(job, ends) or text
+def _part(step: StepOutcome, job: Job | None, runs: Sequence[Run], names: Collection[str]) -> Json:
+    """Return a step of the view; `names` are the jobs of all steps."""
+    group = step.group
+    if group is None:
+        state = WAITING if step.result == "open" else NOT_STARTED
     else:
-        assert job is not None, "a part without runs is a job that may follow"
-        state, text = _to_come(job, ends)
-        ends_as = "open" if state == WAITING else "none"
-    after = [] if job is None else [entry.job for entry in job.spec.after if entry.job in ends]
-    ends[name] = ends_as
+        state = str(group.state)
+    after = [] if job is None else [entry.job for entry in job.spec.after if entry.job in names]
     return {
-        "job": name,
-        "job_id": job_id,
+        "job": step.job,
+        "job_id": step.job_id,
         "state": state,
+        "summary": group.text if group is not None and len(group.runs) > 1 else "",
+        "is_needed": step.result != "not_needed",
         "after": list(dict.fromkeys(after)),
         "after_mode": "any" if job is None else job.spec.after_mode,
-        "text": text,
+        "text": step.text,
         "runs": [run_json(run) for run in runs],
-        "go_on_from": [run.id for run in newest.values() if _has_stopped(run)],
+        "go_on_from": [run.id for run in group.runs if _has_stopped(run)] if group else [],
     }
 
 
@@ -304,49 +443,6 @@ def _has_stopped(run: Run) -> bool:
     """Whether the flow stopped at a run, and not because of one before it."""
     is_good = run.is_open or run.state is RunState.SUCCEEDED
     return not is_good and run.reason is not Reason.DEPENDENCY_FAILED
-
-
-def _end(runs: Collection[Run]) -> _End:
-    """Return how a job has ended by the newest run of each target."""
-    if any(run.is_open for run in runs):
-        return "open"
-    if any(run.state in _BAD or run.reason is Reason.DEPENDENCY_FAILED for run in runs):
-        return "failure"
-    return "success" if any(run.state is RunState.SUCCEEDED for run in runs) else "none"
-
-
-def _wishes(job: Job) -> dict[str, set[str]]:
-    """Return how each job that this one names is to end."""
-    wishes: dict[str, set[str]] = {}
-    for entry in job.spec.after:
-        wishes.setdefault(entry.job, set()).add(entry.on)
-    return wishes
-
-
-def _unmet(job: Job, ends: Mapping[str, _End]) -> str:
-    """Say which jobs ended otherwise than this one wants; empty for none."""
-    ended = {
-        name: ends[name]
-        for name, on in _wishes(job).items()
-        if ends.get(name) in ("success", "failure") and not on & {"always", ends[name]}
-    }
-    if failed := [name for name, end in ended.items() if end == "failure"]:
-        return f"cannot start: {join_names(failed)} did not succeed"
-    return f"runs only if {join_names(ended)} fails" if ended else ""
-
-
-def _to_come(job: Job, ends: Mapping[str, _End]) -> tuple[str, str]:
-    """Return the state of a job without a run, and why it has none."""
-    wishes = _wishes(job)
-    open_ = [name for name in wishes if ends.get(name) == "open"]
-    if job.spec.after_mode == "all":
-        unmet = _unmet(job, ends)
-        never = [name for name in wishes if ends.get(name, "none") == "none"]
-        if unmet or never:
-            return NOT_STARTED, unmet or f"{join_names(never)} did not run"
-    if open_:
-        return WAITING, f"waiting for {join_names(open_)}"
-    return NOT_STARTED, _unmet(job, ends) or f"{join_names(wishes)} did not run"
 
 
 def _usual_ms(rows: Iterable[RunSummary]) -> int | None:

@@ -4,13 +4,14 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from croncord.calendars import closed_by
+from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
+from croncord.domain.outcome import event_order
 from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
 from croncord.state.overlapping import overlapping_runs
-from croncord.state.starting import is_paused_since
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
@@ -51,10 +52,9 @@ def waits_for(
 def _then(state: ClusterState, run: Run) -> str:
     """Say what a run that waits for its time will find then, as things stand."""
     job = state.jobs.get(run.job_id)
-    if state.paused:
-        return ". It will be skipped if the cluster is still paused at that time"
-    if job is not None and is_paused_since(job, run):
-        return ". It will be skipped if the job is still paused at that time"
+    if job is not None and (pause := pause_when_due(run, job, is_cluster_paused=state.paused)):
+        paused = "job" if pause is Reason.PAUSED else "cluster"
+        return f". It will be skipped if the {paused} is still paused at that time"
     if job is not None and (closed := closed_by(state.calendars_of(job), run.due_at)):
         return f". It will start even though calendar {closed} blocks that time"
     return ""
@@ -89,7 +89,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     ahead = [other for other in overlapping_runs(state, job, run.id, run.target) if other.is_active]
     if not ahead:
         return None
-    first = min(ahead, key=lambda other: other.id)
+    first = min(ahead, key=event_order)
     does = "is running" if first.state is RunState.RUNNING else "is about to start"
     text = f"is waiting for another run of the job to finish: run {first.id} {does} on {first.node}"
     return _told(run, text, rule=f"overlap {job.spec.overlap}")

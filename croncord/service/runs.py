@@ -1,8 +1,7 @@
-"""Runs: the launch ledger, open rows and final ones together; kill, run again, resolve."""
+"""Runs: the launch ledger, open rows and final ones together; kill, resolve."""
 
 import asyncio
 import re
-import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
@@ -12,30 +11,28 @@ import msgspec
 
 from croncord.domain.credentials import Scope
 from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.outcome import event_order
 from croncord.domain.policy import confirmed, keepers
-from croncord.domain.run import Attempt, LogInfo, Run, run_id
+from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
-from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs, Vault
+from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.run_files import StoredFiles
 from croncord.service.caller import Caller
-from croncord.service.given_files import GivenFilesService, stored_files
+from croncord.service.given_files import stored_files
 from croncord.service.hidden_jobs import run_in_reach, text_in_reach
 from croncord.service.lookup import (
     is_own_trial,
     job_ids_in_reach,
-    require_variables,
     sees_job_id,
 )
 from croncord.service.paging import check_limit
-from croncord.service.patterns import PatternChecker
 from croncord.service.pending_reason import waits_for
 from croncord.service.run_pages import job_ids_of, run_page
-from croncord.service.run_values import run_values
 from croncord.service.series import Series, Which, series_json, shorten
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, run_json
-from croncord.state.commands import FinishRuns, RequestKill, RunResult, TriggerRun
+from croncord.state.commands import FinishRuns, RequestKill, RunResult
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import members_of
 from croncord.vitals import NodeReport
@@ -59,15 +56,9 @@ class RunService:
         *,
         name: str,
         node_reports: Callable[[], Sequence[NodeReport]],
-        given_files: GivenFilesService,
-        patterns: PatternChecker,
-        vault: Vault | None = None,
     ) -> None:
         self._state_client = state_client
         self._ledger = ledger
-        self._given_files = given_files
-        self._patterns = patterns
-        self._vault = vault
         self._logs = logs
         self._peers = peers
         self._name = name
@@ -129,6 +120,7 @@ class RunService:
             rows = page("others" if skipped == "none" else "all", limit + 1, cursor)
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
+        shown.sort(key=lambda run: (run.nominal_time, event_order(run)), reverse=True)
         told = self._progress()
         return {
             "items": [run_json(_with_progress(run, told)) for run in shown],
@@ -273,43 +265,6 @@ class RunService:
             )
         )
         return run_json(changed)
-
-    async def rerun(self, caller: Caller, run_id_: str) -> Json:
-        """Start the run's job again, by hand, with the run's own environment and target."""
-        agreed = await self._state_client.read()
-        run = self._find(agreed, caller, run_id_, "run")
-        job = agreed.jobs.get(run.job_id)
-        if job is None:
-            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
-        require_variables(caller, job, run.environment)
-        files = await self._given_files.of_earlier(run, job.spec, {})
-        values = await run_values(
-            job.spec,
-            self._vault,
-            run.environment,
-            {},
-            patterns=self._patterns,
-            caller=caller,
-            kept=run.secrets,
-            files=files,
-        )
-        target = run.target if run.target in agreed.nodes else ""
-        key = f"manual:{secrets.token_hex(8)}"
-        new_id = run_id(run.job_id, self._state_client.now(), key, target)
-        async with self._given_files.kept_for(new_id, files) as given:
-            value = await self._state_client.propose(
-                lambda at: TriggerRun(
-                    at=at,
-                    by=caller.name,
-                    job_id=run.job_id,
-                    run_id=new_id if given else run_id(run.job_id, at, key, target),
-                    environment=values.environment,
-                    secrets=values.secrets,
-                    given=given,
-                    node=target,
-                )
-            )
-        return self.started(caller, value)
 
     async def resolve(
         self, caller: Caller, run_id: str, *, state: Literal["succeeded", "failed"], note: str = ""

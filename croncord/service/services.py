@@ -101,9 +101,6 @@ class Services:
             peers,
             name=name,
             node_reports=node_reports,
-            given_files=given_files,
-            patterns=patterns,
-            vault=vault,
         )
         self.approvals = ApprovalService(state_client, self.runs)
         self.flows = FlowService(

@@ -1,43 +1,13 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Runs that wait for the approval of a second person: which do, and what their word does.
-
-Only what somebody starts by hand waits. Ticks, and jobs that run after others, were approved by who saved
-the job.
-"""
-
-from datetime import timedelta
-from typing import Final
+"""The command that approves or rejects a run. `croncord.domain.gates` says which runs need approval."""
 
 import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import Job
-from croncord.domain.run import Approval, Run
-from croncord.state.alerts import tell_of_approval
-from croncord.state.command import Command
+from croncord.domain.run import Run
 from croncord.state.commands import DecideApproval
 from croncord.state.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
-
-APPROVAL_TIME: Final = timedelta(hours=24)
-"""A run that nobody has approved by then is skipped."""
-
-
-def with_approval(
-    state: ClusterState, job: Job, run: Run, command: Command, *, address_id: str = ""
-) -> Run:
-    """Return a run that somebody starts by hand, waiting for approval if its job asks for that."""
-    if job.spec.approver == "none":
-        return run
-    made_by = (it.created_by for it in state.addresses.get(job.id, ()) if it.id == address_id)
-    approval = Approval(
-        role=job.spec.approver,
-        asked_by=next(made_by, command.by),
-        until=command.at + APPROVAL_TIME,
-    )
-    run = msgspec.structs.replace(run, approval=approval)
-    tell_of_approval(state, job, run, command.at)
-    return run
 
 
 def decide_approval(state: ClusterState, command: DecideApproval) -> Outcome:

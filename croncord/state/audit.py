@@ -141,6 +141,13 @@ def _trigger(state: ClusterState, command: c.TriggerRun, _outcome: Outcome) -> _
     return _job(state, command.job_id, "job.run", "; ".join(filter(None, told)))
 
 
+def _repeat(state: ClusterState, command: ContinueFlow, _outcome: Outcome) -> _Told:
+    if command.rerun_id:
+        detail = f"run {command.rerun_id}; rerun of run {command.failed_run}"
+        return _job(state, command.job_id, "job.run", detail)
+    return _job(state, command.job_id, "run.continue", f"from run {command.failed_run}")
+
+
 def _try_job(_state: ClusterState, command: TryJob, _outcome: Outcome) -> _Told:
     digest = script_sha256(command.spec.script)[:DIGEST_CHARACTERS]
     detail = f"run {command.run_id}; script {digest}"
@@ -303,7 +310,7 @@ _TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
         ),
         c.TriggerRun: _trigger,
         Backfill: _backfill,
-        ContinueFlow: lambda s, m, _: _job(s, m.job_id, "run.continue", f"from run {m.failed_run}"),
+        ContinueFlow: _repeat,
         TryJob: _try_job,
         CancelBackfill: lambda s, m, _: _job(s, m.job_id, "job.cancel-backfill", m.backfill_id),
         c.RequestKill: lambda s, m, _: _of_run("run.kill", m.run_id, s),

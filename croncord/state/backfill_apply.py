@@ -3,11 +3,13 @@
 
 import msgspec
 
+from croncord.domain.gates import GATES, Source
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import Run, run_id
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill
 from croncord.state.endings import file_runs
+from croncord.state.inheritance import as_first_step
 from croncord.state.kills_apply import request_kill
 from croncord.state.starting import for_each_node, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -21,7 +23,7 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
     job = state.jobs.get(command.job_id)
     if job is None:
         return refuse("not_found", "no such job")
-    if job.spec.approver != "none":
+    if job.spec.approver != "none" and GATES[Source.BACKFILL].approval == "refused":
         return refuse(
             "conflict",
             "a job that requires approval cannot be backfilled; start each run manually",
@@ -57,6 +59,7 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
         )
         environment = run.environment | given.get(tick, {})
         run = msgspec.structs.replace(run, environment=environment)
+        run = as_first_step(state, job, run, given.get(tick, {}), command.by)
         runs = for_each_node(state, job, run)
         made += len(runs)
         rows += file_runs(state, runs, command)

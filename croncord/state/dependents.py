@@ -1,61 +1,62 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Jobs that run after other jobs: what the end of a run starts, and which circles are refused.
+"""Workflow dependencies: the runs that the end of a run creates, and the detection of cycles.
 
-With `after_mode` any, each entry of `after` is a trigger of its own. With all, the job is decided once in
-a flow: when each job that it names has ended there and none of their runs is open. What is remembered
-for that is in the table of flows. The rows are made where the end is recorded, with ids that follow from
-the ended run's, so no failover can lose or double one.
+With `after_mode` any, each entry of `after` is a trigger of its own; `croncord.state.joins` handles
+`all`. Runs are created where the end is recorded, with ids derived from the finished run's, so a
+failover can neither lose nor duplicate one.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.lifecycle import Reason, Trigger
 from croncord.domain.model import Dependency, Job, JobSpec
-from croncord.domain.run import Flow, FlowEnd, Run, run_id
+from croncord.domain.outcome import conditions, result_of
+from croncord.domain.run import Run, run_id
 from croncord.state.command import Command
-from croncord.state.starting import for_each_node, new_run, skipped
+from croncord.state.inheritance import lane_after, with_inheritance
+from croncord.state.starting import admit, new_run, skipped
 from croncord.state.state import ClusterState
-
-FLOWS_KEPT = 10_000
-"""What waits in older ones does not start any more: far more than are under way at once."""
-_FAILURES = frozenset(
-    {RunState.FAILED, RunState.TIMED_OUT, RunState.KILLED, RunState.LOST, RunState.MISSED}
-)
-
-
-def _has_failed(ended: Run) -> bool:
-    return ended.state in _FAILURES or ended.reason is Reason.DEPENDENCY_FAILED
 
 
 def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Run]:
-    """Yield the rows, pending and final, that the end of a run makes; the caller files them.
+    """Yield the runs, pending and skipped, that the end of a run creates; the caller stores them.
 
-    A run that was skipped by a rule starts nothing and fails nothing, except where the rule was
-    that its own upstream had failed: that is passed on.
+    A run that a rule skipped starts nothing, unless the rule was that its own upstream job had failed.
     """
-    upstream = state.jobs.get(ended.job_id)
-    failed = _has_failed(ended)
-    if upstream is None or not ended.fire_dependents:
+    upstream, result = state.jobs.get(ended.job_id), result_of(ended)
+    if upstream is None or not ended.fire_dependents or result == "skipped":
         return
-    if not failed and ended.state is not RunState.SUCCEEDED:
-        return
-    wanted = {"always", "failure" if failed else "success"}
     for job in state.jobs_after(upstream.name):
-        conditions = {entry.on for entry in job.spec.after if entry.job == upstream.name}
-        fires = bool(conditions & wanted)
-        if job.spec.after_mode == "all" or (not fires and "success" not in conditions):
+        wanted = conditions(job)[upstream.name]
+        starts = bool(wanted & {"always", result})
+        if job.spec.after_mode == "all" or (not starts and "success" not in wanted):
             continue
-        row = _row(state, job, ended, command)
+        row = new_step(state, job, ended, command, lane=lane_after(ended.job_id, ended.slot))
         row = msgspec.structs.replace(
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
-        yield from _decided(state, job, row, fires=fires)
+        if state.level >= 4 and ended.target and _runs_on_same_nodes(upstream, job):
+            row = msgspec.structs.replace(
+                row,
+                target=ended.target,
+                shard_index=ended.shard_index,
+                shard_count=ended.shard_count,
+            )
+        yield from decide_step(state, job, row, starts=starts)
 
 
-def _row(state: ClusterState, job: Job, ended: Run, command: Command) -> Run:
-    return msgspec.structs.replace(
+def _runs_on_same_nodes(upstream: Job, job: Job) -> bool:
+    """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
+    first, second = upstream.spec.target, job.spec.target
+    is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
+    return first.every_node and second.every_node and is_same
+
+
+def new_step(state: ClusterState, job: Job, ended: Run, command: Command, *, lane: str) -> Run:
+    """Return a pending run of a job downstream of a finished run."""
+    row = msgspec.structs.replace(
         new_run(
             job,
             command,
@@ -67,77 +68,21 @@ def _row(state: ClusterState, job: Job, ended: Run, command: Command) -> Run:
         upstream=ended.id,
         flow=ended.flow_id if state.level >= 2 else "",
     )
+    return with_inheritance(state, job, row, ended, lane=lane)
 
 
-def _decided(state: ClusterState, job: Job, row: Run, *, fires: bool) -> Iterable[Run]:
-    """Return what becomes of a row that follows from an end."""
-    if not fires:
+def decide_step(state: ClusterState, job: Job, row: Run, *, starts: bool) -> list[Run]:
+    """Return the run records of a step whose upstream jobs have finished."""
+    if not starts:
         return [skipped(row, Reason.DEPENDENCY_FAILED)]
-    if job.spec.paused:
-        return [skipped(row, Reason.PAUSED)]
-    if state.paused:
-        return [skipped(row, Reason.CLUSTER_PAUSED)]
-    return for_each_node(state, job, row)
+    return admit(state, job, row, row.inherited.started_by)
 
 
-def note_end(state: ClusterState, ended: Run) -> list[Job]:
-    """Remember an end for the jobs that wait for all of several; returns these."""
-    upstream = state.jobs.get(ended.job_id)
-    if upstream is None or not ended.fire_dependents:
-        return []
-    waiting = [job for job in state.jobs_after(upstream.name) if job.spec.after_mode == "all"]
-    failed = _has_failed(ended)
-    if waiting and (failed or ended.state is RunState.SUCCEEDED):
-        flow = state.flows.pop(ended.flow_id, Flow())
-        before = flow.ends.get(upstream.id)
-        failures = {**before.failed} if before else {}
-        failures.pop(ended.target, None)
-        if failed:
-            failures[ended.target] = ended.id
-        end = FlowEnd(run=ended.id, failed=failures)
-        ends = {**flow.ends, upstream.id: end}
-        state.flows[ended.flow_id] = msgspec.structs.replace(flow, ends=ends)
-        while len(state.flows) > FLOWS_KEPT:
-            del state.flows[next(iter(state.flows))]
-    return waiting
+def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") -> list[str]:
+    """Return the names of a cycle that saving the spec would close, empty if there is none.
 
-
-def rows_after_all(state: ClusterState, job_id: str, ended: Run, command: Command) -> Iterable[Run]:
-    """Return the rows of a job that waits for several, if the end of a run was the last of them."""
-    job, flow = state.jobs[job_id], state.flows.get(ended.flow_id)
-    if flow is None or job.id in flow.decided:
-        return []
-    names = dict.fromkeys(entry.job for entry in job.spec.after)
-    upstream = [each for name in names if (each := state.job_named(name)) is not None]
-    if any(
-        each.id not in flow.ends
-        or any(run.flow_id == ended.flow_id for run in state.runs_of_job(each.id))
-        for each in upstream
-    ):
-        return []
-    decided = msgspec.structs.replace(flow, decided=(*flow.decided, job.id))
-    state.flows[ended.flow_id] = decided
-    ends = [flow.ends[each.id] for each in upstream]
-    row = msgspec.structs.replace(
-        _row(state, job, ended, command), joined=tuple(end.run for end in ends)
-    )
-    fires = True
-    for each, end in zip(upstream, ends, strict=True):
-        conditions = {entry.on for entry in job.spec.after if entry.job == each.name}
-        if conditions & {"always", "failure" if end.failed else "success"}:
-            continue
-        if "success" not in conditions:
-            return []
-        fires = False
-        failed_run = next(iter(end.failed.values()))
-        row = msgspec.structs.replace(
-            row, upstream=failed_run, detail=f"run {failed_run} of {each.name} did not succeed"
-        )
-    return _decided(state, job, row, fires=fires)
-
-
-def circle(state: ClusterState, job_id: str, spec: JobSpec) -> list[str]:
-    """Return the names of a circle that saving the spec would close, empty if there is none."""
+    `former` is the job's name so far, if the jobs that depend on it follow a rename.
+    """
     came_from: dict[str, str] = {}
     todo = [spec.name]
     while todo:
@@ -145,7 +90,7 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec) -> list[str]:
         found = state.job_named(name)
         after = spec.after if name == spec.name else _after(found, job_id)
         for upstream in (entry.job for entry in after):
-            if upstream == spec.name:
+            if upstream in (spec.name, former):
                 path = [name]
                 while path[-1] != spec.name:
                     path.append(came_from[path[-1]])

@@ -11,12 +11,14 @@ from collections.abc import Iterable
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.gates import gates_of, stopping_pause
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
 from croncord.domain.run import Run
 from croncord.state.alerts import tell_of_end
 from croncord.state.command import Command
-from croncord.state.dependents import note_end, rows_after, rows_after_all
+from croncord.state.dependents import rows_after
+from croncord.state.joins import note_end, rows_of_join
 from croncord.state.state import ClusterState
 
 CASCADE_MAX = 1000
@@ -24,8 +26,6 @@ CASCADE_MAX = 1000
 CLUSTER = "cluster"
 """Who paused a job that failed too often."""
 _FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
-ASKED_FOR = frozenset({Trigger.MANUAL, Trigger.BACKFILL, Trigger.TRIAL})
-"""What somebody asked for goes on through a pause."""
 
 
 def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
@@ -45,12 +45,12 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             rows.append(row)
             todo += _count(state, row, command, is_correction=is_correction)
             tell_of_end(state, row, command.at)
-            for job in note_end(state, row):
-                waiting[row.flow_id, job.id] = row
+            for job_id in note_end(state, row):
+                waiting[row.flow_id, job_id] = row
             following = () if is_correction else rows_after(state, row, command)
         else:  # all that one end makes is there: what is open is still waited for
             (_, job_id), ended = waiting.popitem()
-            following = rows_after_all(state, job_id, ended, command)
+            following = rows_of_join(state, job_id, ended, command)
         if len(rows) < CASCADE_MAX:
             for next_row in following:
                 if next_row.is_open:
@@ -147,7 +147,7 @@ def last_attempt_again(run: Run) -> Run:
 
 def may_try_again(state: ClusterState, job: Job, run: Run) -> bool:
     """Whether a run that failed may get a further attempt: not during a pause, unless asked for."""
-    return run.trigger in ASKED_FOR or not (job.spec.paused or state.paused)
+    return stopping_pause(gates_of(run), job, is_cluster_paused=state.paused) is None
 
 
 def skip_when_paused(state: ClusterState, job: Job, command: Command) -> list[Run]:
@@ -158,7 +158,7 @@ def skip_when_paused(state: ClusterState, job: Job, command: Command) -> list[Ru
 def _waiting(state: ClusterState, job: Job) -> list[Run]:
     if not job.spec.paused:
         return []
-    return [run for run in state.runs_of_job(job.id) if run.trigger not in ASKED_FOR]
+    return [run for run in state.runs_of_job(job.id) if gates_of(run).job_pause == "stops"]
 
 
 def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:

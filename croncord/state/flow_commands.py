@@ -1,17 +1,18 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The command that runs a part of a flow again, so that what waits for it goes on."""
+"""The command that repeats a step in its workflow run: a resume or a rerun."""
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
+from croncord.domain.level import since
 from croncord.domain.model import Instant
-from croncord.domain.run import GivenFiles, GivenSecret
+from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, GivenSecret, Inherited
 from croncord.state.command import Command
 
 
 class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
-    """Run a job again in the flow in which it did not succeed. The same run twice is continued once.
+    """Run a job again in the same workflow run. Resuming from the same run twice creates one run.
 
-    The row of that run may be in the ledger only, so what is to be as it was comes with the command.
+    The state may no longer hold the earlier run, so the command carries what must stay the same.
     """
 
     needs_level: ClassVar[int] = 2
@@ -29,3 +30,8 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     upstream: str = ""
     joined: tuple[str, ...] = ()
     fire_dependents: bool = True
+    rerun_id: Annotated[str, since(4)] = ""
+    """The id of the new run, for a rerun: `failed_run` may then have succeeded, and can be rerun often."""
+    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
+    ends: Annotated[Flow | None, since(4)] = None
+    """The results that joins wait for, from the run history, in case the state has forgotten them."""

@@ -61,7 +61,27 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
     state.put_job(job)
     state.put_version(job)
     reset_alerts(state, job, old, command.at)
+    if old is not None and old.name != job.name:
+        _rename_in_dependents(state, old.name, job.name, command)
     return Outcome(job, rows=tuple(skip_when_paused(state, job, command)))
+
+
+def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJob) -> None:
+    """Save a new version of each job that depends on a renamed job."""
+    for job in state.jobs_after(old):
+        after = tuple(
+            msgspec.structs.replace(entry, job=new) if entry.job == old else entry
+            for entry in job.spec.after
+        )
+        changed = msgspec.structs.replace(
+            job,
+            spec=msgspec.structs.replace(job.spec, after=after),
+            version=job.version + 1,
+            updated_at=command.at,
+            updated_by=command.by,
+        )
+        state.put_job(changed)
+        state.put_version(changed)
 
 
 def _is_behind(old: Job, command: PutJob) -> bool:
@@ -91,19 +111,17 @@ def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Out
         return refuse("invalid", unknown[1], unknown[0])
     if wrong := wrong_secret(state, spec):
         return refuse("invalid", wrong, "secrets")
-    if found := circle(state, command.job_id, spec):
+    former = old.name if old is not None and state.level >= 4 else ""
+    if found := circle(state, command.job_id, spec, former):
         return refuse(
             "invalid",
             f"would create a dependency cycle: {' after '.join(found)}",
             "after",
             before=f"jobs would wait for each other: {' after '.join(found)}",
         )
-    if old is not None and old.name != spec.name and (jobs := _dependents(state, old)):
-        return refuse(
-            "conflict",
-            f"{jobs}; remove the dependency before you rename the job",
-            before=f"{jobs}; change them before its name",
-        )
+    is_renamed = old is not None and old.name != spec.name
+    if old is not None and is_renamed and state.level < 4 and (jobs := _dependents(state, old)):
+        return refuse("conflict", f"{jobs}; change them before its name")
     return None
 
 

@@ -3,13 +3,14 @@
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.gates import pause_when_due
+from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.run import Run
 from croncord.state.clock_commands import BeginLaterRuns
 from croncord.state.endings import end_run, file_runs, not_launched
 from croncord.state.runs_apply import refuse_stale_term
-from croncord.state.starting import for_each_node, is_paused_since
+from croncord.state.starting import for_each_node
 from croncord.state.state import ClusterState, Outcome
 
 
@@ -27,7 +28,7 @@ def begin_later_runs(state: ClusterState, command: BeginLaterRuns) -> Outcome:
         approved = state.job_version(job.id, run.job_version) if run.approval else None
         defined = approved or job  # what somebody approved stays as it was
         fresh = _as_of_now(defined, run)
-        if reason := _paused_since(state, job, run):
+        if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
             row = not_launched(fresh, RunState.SKIPPED, reason, command)
             rows += end_run(state, row, command)
             continue
@@ -47,13 +48,6 @@ def _as_of_now(job: Job, run: Run) -> Run:
         locks=job.spec.locks,
         environment=job.spec.usual_values() | run.environment,
     )
-
-
-def _paused_since(state: ClusterState, job: Job, run: Run) -> Reason | None:
-    """Return what is paused and keeps a run from beginning."""
-    if state.paused:
-        return Reason.CLUSTER_PAUSED
-    return Reason.PAUSED if is_paused_since(job, run) else None
 
 
 def _ended_now(run: Run, command: BeginLaterRuns) -> Run:

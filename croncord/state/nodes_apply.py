@@ -3,7 +3,8 @@
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, Trigger
+from croncord.domain.gates import gates_of, stopping_pause
+from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Job, JoinToken, JoinUse, Node, RemovedNode
 from croncord.domain.policy import matches
 from croncord.domain.run import Run, run_id
@@ -93,8 +94,7 @@ def _run_once(
             by=f"node:{node.name}",
             target=node.name,
         )
-        if job.spec.paused or state.paused:
-            reason = Reason.PAUSED if job.spec.paused else Reason.CLUSTER_PAUSED
+        if reason := stopping_pause(gates_of(row), job, is_cluster_paused=state.paused):
             rows += end_run(state, skipped(row, reason), command)
         elif state.run(row.id) is None:
             state.put_run(row)

@@ -6,12 +6,12 @@ from typing import TypeVar
 
 import msgspec
 
+from croncord.domain.gates import GATES, Source, stopping_pause
 from croncord.domain.level import reworded
-from croncord.domain.lifecycle import Reason, RunEvent, RunState, Trigger, move
+from croncord.domain.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.policy import retry_delay_seconds
 from croncord.domain.run import NO_FILES, Attempt, LogInfo, Messages, Run
-from croncord.state.approvals_apply import with_approval
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import (
     AssignRuns,
@@ -22,20 +22,17 @@ from croncord.state.commands import (
     FinishRuns,
     JobDecisions,
     RunResult,
-    TriggerRun,
 )
 from croncord.state.endings import (
     end_run,
-    file_runs,
     last_attempt_again,
     may_try_again,
     not_launched,
     skip_pending,
 )
-from croncord.state.job_addresses_apply import use_job_address
+from croncord.state.inheritance import as_first_step
 from croncord.state.overlapping import blocking_run
 from croncord.state.reconnecting import as_reconnected
-from croncord.state.starting import as_later, for_each_node, has_many_later, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
 _END_EVENTS = {
@@ -106,22 +103,20 @@ def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
             if state.has_row(job.id, decision.run_id):
                 continue
             row = _decided_row(state, job, decision, command)
+            row = as_first_step(state, job, row, decision.environment)
             if first != row.id and state.level >= 2:  # the same tick on another node
                 row = msgspec.structs.replace(row, flow=first)
             if not row.is_open:
                 rows += end_run(state, row, command)
                 continue
             state.put_run(row)
-            if _is_overtaken(state, job):
-                reason = Reason.PAUSED if job.spec.paused else Reason.CLUSTER_PAUSED
+            # A pause may have been committed between the leader's decision and this command.
+            if reason := stopping_pause(
+                GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused
+            ):
                 rows += skip_pending(state, [row], reason, command)
         decided.append(job.id)
     return Outcome(tuple(decided), rows=tuple(rows))
-
-
-def _is_overtaken(state: ClusterState, job: Job) -> bool:
-    """Whether a pause was agreed after the leader decided and before its decision was."""
-    return state.paused or job.spec.paused
 
 
 def _is_well_formed(batch: JobDecisions) -> bool:
@@ -178,49 +173,6 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
         ended_term=0 if pending else command.term,
         detail=detail,
     )
-
-
-def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
-    """Create a pending run for the planner to place, one per node for an every-node job.
-
-    The value is the first of them; a known idempotency key gives its first run.
-    """
-    job = state.jobs.get(command.job_id)
-    if job is None:
-        return refuse("not_found", "no such job")
-    through = command.address_id
-    if through and not use_job_address(state, job.id, through, used_at=command.at):
-        return refuse("not_found", "the webhook was revoked", before="the address was withdrawn")
-    key = f"{command.job_id}/{command.idempotency_key}"
-    first = state.keys.get(key) if command.idempotency_key else None
-    run_id = first or command.run_id
-    known = state.run(run_id)
-    if known is not None or first is not None:
-        return Outcome(known or run_id)
-    run = new_run(job, command, run_id=run_id, nominal_time=command.at, trigger=Trigger.MANUAL)
-    run = msgspec.structs.replace(
-        run,
-        by=command.by,
-        environment={**run.environment, **command.environment},
-        secrets=command.secrets,
-        given=command.given,
-        target=command.node,
-        fire_dependents=command.fire_dependents,
-    )
-    if command.run_at is not None and command.run_at > command.at:
-        if has_many_later(state, job):
-            return refuse(
-                "conflict",
-                "the job has too many runs queued for a later time; cancel some first",
-                before="too many runs of the job wait for their time: take some back",
-            )
-        run = as_later(run, command.run_at, command.environment)
-    run = with_approval(state, job, run, command, address_id=through)
-    runs = [run] if run.is_later else for_each_node(state, job, run)
-    rows = file_runs(state, runs, command)
-    if command.idempotency_key:
-        state.remember_key(key, run_id)
-    return Outcome(runs[0], rows=tuple(rows))
 
 
 def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:

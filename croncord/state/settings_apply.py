@@ -1,9 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What the commands about settings do to the state."""
 
+from croncord.domain.gates import gates_of
 from croncord.domain.lifecycle import Reason
 from croncord.state.commands import InitCluster, PauseCluster, SetLabelLimits
-from croncord.state.endings import ASKED_FOR, skip_pending
+from croncord.state.endings import skip_pending
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -22,7 +23,7 @@ def pause_cluster(state: ClusterState, command: PauseCluster) -> Outcome:
     state.paused = command.paused
     if not command.paused:
         return Outcome(False)
-    waiting = [run for run in state.open_runs.values() if run.trigger not in ASKED_FOR]
+    waiting = [run for run in state.open_runs.values() if gates_of(run).cluster_pause == "stops"]
     return Outcome(True, rows=tuple(skip_pending(state, waiting, Reason.CLUSTER_PAUSED, command)))
 
 

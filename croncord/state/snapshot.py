@@ -59,6 +59,7 @@ class StateCopy(
     deliveries: dict[str, Delivery] = {}
     delivered: dict[str, Delivery] = {}
     flows: dict[str, Flow] = {}
+    request_digests: dict[str, str] = {}
     results: dict[str, JobResult] = {}
 
 

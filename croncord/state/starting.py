@@ -1,19 +1,24 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Rows for runs that do not come from a tick: asked for by hand, or due after another run."""
+"""New runs that do not come from a schedule, and the gates that they pass when they are created."""
 
-from datetime import datetime
+from datetime import datetime, timedelta
+from typing import Final
 
 import msgspec
 
+from croncord.domain.gates import QUEUE_MAX, gates_of, needs_approval, stopping_pause
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.policy import matches
-from croncord.domain.run import Run, run_id
+from croncord.domain.run import Approval, Run, run_id
+from croncord.state.alerts import tell_of_approval
 from croncord.state.command import Command
 from croncord.state.state import ClusterState
 
 LATER_MAX = 100
 """Runs of one job that may wait for a time that somebody asked for."""
+APPROVAL_TIME: Final = timedelta(hours=24)
+"""A run that nobody has approved by then is skipped."""
 
 
 def new_run(
@@ -49,9 +54,27 @@ def has_many_later(state: ClusterState, job: Job) -> bool:
     return sum(run.is_later for run in state.runs_of_job(job.id)) >= LATER_MAX
 
 
-def is_paused_since(job: Job, run: Run) -> bool:
-    """Whether the job was paused after somebody asked for the run; who asks of a paused job wants it all the same."""
-    return job.spec.paused and job.paused_at is not None and job.paused_at > run.decided_at
+def is_queue_full(state: ClusterState, job: Job) -> bool:
+    """Whether the job can take no more runs."""
+    return state.level >= 4 and len(state.runs_of_job(job.id)) >= QUEUE_MAX
+
+
+def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
+    """Return the run records for a new run, active or skipped, after pauses, queue limit and approval.
+
+    The planner applies the other gates of `croncord.domain.gates` when the run is due to start.
+    """
+    gates = gates_of(run)
+    if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
+        return [skipped(run, pause)]
+    if is_queue_full(state, job):
+        return [skipped(run, Reason.QUEUE_FULL)]
+    if job.spec.approver != "none" and needs_approval(gates, job):
+        until = run.decided_at + APPROVAL_TIME
+        approval = Approval(role=job.spec.approver, asked_by=requested_by, until=until)
+        run = msgspec.structs.replace(run, approval=approval, by=run.by or requested_by)
+        tell_of_approval(state, job, run, run.decided_at)
+    return [run] if run.is_later else for_each_node(state, job, run)
 
 
 def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:

@@ -97,6 +97,8 @@ class ClusterState(RecentRuns):
         """Digests of sessions that were signed out, until their cookies expire."""
         self.keys: Table[str] = Table()
         """Idempotency keys of manual runs to run ids, oldest first."""
+        self.request_digests: Table[str] = Table()
+        """For those of these keys that have one, the digest of the request that used the key."""
         self.flows: Table[Flow] = Table()
         """Those with a job that waits for several, by the run that began them, oldest first."""
         self.calendars: Table[Calendar] = Table()
@@ -371,11 +373,15 @@ class ClusterState(RecentRuns):
         elif len(needed) < len(kept):
             self.versions[job_id] = needed
 
-    def remember_key(self, key: str, run_id: str) -> None:
+    def remember_key(self, key: str, run_id: str, request_digest: str = "") -> None:
         """Remember what an idempotency key led to; the oldest keys are forgotten."""
         self.keys[key] = run_id
+        if request_digest:
+            self.request_digests[key] = request_digest
         while len(self.keys) > KEYS_KEPT:
-            del self.keys[next(iter(self.keys))]
+            oldest = next(iter(self.keys))
+            del self.keys[oldest]
+            self.request_digests.pop(oldest, None)
 
     def rebuild_indexes(self) -> None:
         """Derive every index from the tables, after they were restored from a snapshot."""

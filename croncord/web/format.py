@@ -36,6 +36,7 @@ LOOKS = MappingProxyType(
         "running": Look("Running", "running", "run"),
         "pending": Look("Queued", "pending", "run"),
         "waiting": Look("Waiting", "waiting", "mute"),
+        "incomplete": Look("Incomplete", "missed", "warn"),
         "not_run": Look("Not run yet", "waiting", "mute"),
         "paused": Look("Paused", "paused", "warn"),
         "skipped": Look("Skipped", "skipped", "mute"),

@@ -1,8 +1,8 @@
 """What the agreed values and commands of a release are made of, as JSON: `path: [type, default, level]`.
 
 The path begins with the tag of a command or the name of a table. Classes have no names here: they are
-not on the disk. The level is the one that a field or command needs, and the last part names values that
-need it (see `croncord.domain.level`); before there were levels all is 1.
+not on the disk. The level is the one that a field or command needs, and the last part gives the levels of
+single values (see `croncord.domain.level`); before there were levels all is 1.
 """
 
 import json
@@ -41,7 +41,11 @@ def _fields(struct: inspect.StructType, path: str) -> Iterator[tuple[str, list[A
         kind, extra = _bare(field.type)
         default = NO_DEFAULT if field.required else _plain(field)
         inner = [*_structs(kind)]
-        level, values = extra.get("level", 1), list(extra.get("values", ()))
+        marks = [mark for key, mark in extra.items() if key.startswith("since_")]
+        if "level" in extra:  # the form of releases before 0.4
+            marks = [(extra["level"], extra["values"])]
+        level = max((needed for needed, _ in marks), default=1)
+        values = {value: needed for needed, marked in marks for value in marked}
         yield f"{path}.{field.encode_name}", [_text(kind), default, level, values]
         for each in inner:
             yield from _fields(each, f"{path}.{field.encode_name}")

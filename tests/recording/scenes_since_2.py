@@ -330,6 +330,8 @@ def a_job_waits_for_all_of_several() -> Scene:
         "flow": failed.flow_id,
         "nominal_time": failed.nominal_time,
     }
+    if Scene.LEVEL >= 4:
+        wanted["inherited"] = failed.inherited
     for fields in (
         {"job_id": "gone"},
         {"upstream": failed.upstream, "environment": {"A": "b"}},

@@ -121,7 +121,7 @@ async def refuse(call: Call[NoQuery]) -> web.Response:
 
 async def rerun(call: Call[NoQuery]) -> web.Response:
     """POST /runs/{run}/rerun."""
-    run = await call.services.runs.rerun(call.caller, call.part("run"))
+    run = await call.services.flows.rerun(call.caller, call.part("run"))
     return json_answer(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
 
 
@@ -185,7 +185,8 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/rerun",
         handler=rerun,
-        summary="Start a new run of the same job with the same parameters",
+        summary="Run the job again with the same inputs: parameters, scheduled time and upstream "
+        "results. The new run supersedes this one in its workflow run, and downstream jobs follow",
         role="operator",
         answer=RunView,
         status=202,

@@ -97,26 +97,36 @@ def test_a_run_that_no_node_can_take_holds_no_lock():
 
 
 @pytest.mark.parametrize(
-    ("overlap", "outcome"),
+    ("overlap", "later"),
     [
-        ("skip", "skipped lock_held"),
-        ("queue_one", "pending lock_held"),
-        ("queue_all", "pending lock_held"),
-        ("replace", "pending lock_held"),
-        ("allow", "pending lock_held"),
+        ("skip", ["skipped lock_held"] * 2),
+        ("queue_one", ["skipped lock_held"] * 2),
+        ("allow", ["skipped lock_held"] * 2),
+        ("queue_all", ["pending None"] * 2),
     ],
 )
-def test_a_tick_whose_lock_is_held_waits_or_is_skipped_as_its_overlap_policy_says(overlap, outcome):
+def test_one_scheduled_run_waits_for_a_held_lock(overlap, later):
     cluster = Cluster()
     ask(cluster, manual(cluster, "holder", "db"))
     cluster.decide()
     cluster.claim_all()
-    cluster.add_job("tick", "1 12 * * *", locks=("db",), overlap=overlap)
-    cluster.run_until(at(60))
-    rows = [r for r in (*cluster.rows, *cluster.open_runs()) if r.job == "tick"]
-    assert [f"{row.state} {row.reason}" for row in rows] == [outcome]
+    cluster.add_job("tick", locks=("db",), overlap=overlap)
+    cluster.run_until(at(180))
+    rows = [r for r in (*cluster.open_runs(), *cluster.rows) if r.job == "tick"]
+    assert [f"{row.state} {row.reason}" for row in rows] == ["pending lock_held", *later]
     let_end(cluster, "holder")
-    assert in_hand(cluster) == (set() if overlap == "skip" else {"tick"})
+    assert [run.nominal_time for run in cluster.open_runs() if run.node] == [at(60)]
+
+
+def test_with_replace_the_newest_scheduled_run_waits_for_a_held_lock():
+    cluster = Cluster()
+    ask(cluster, manual(cluster, "holder", "db"))
+    cluster.decide()
+    cluster.claim_all()
+    cluster.add_job("tick", locks=("db",), overlap="replace")
+    cluster.run_until(at(180))
+    let_end(cluster, "holder")
+    assert [run.nominal_time for run in cluster.open_runs()] == [at(180)]
 
 
 def test_a_lock_is_free_again_when_its_holder_is_lost_and_held_when_it_is_moved():

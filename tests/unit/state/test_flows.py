@@ -8,7 +8,7 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.run import Run
-from croncord.state import dependents
+from croncord.state import joins
 from croncord.state.commands import PauseJob, PutNode, RequestKill
 from croncord.state.flow_commands import ContinueFlow
 
@@ -61,6 +61,7 @@ def again(cluster: Cluster, run: Run) -> object:
         target=run.target,
         upstream=run.upstream,
         joined=run.joined,
+        inherited=run.inherited,
     )
     return cluster.do(command)
 
@@ -255,7 +256,7 @@ def test_a_kill_in_the_middle_is_a_failure():
 
 
 def test_old_flows_are_forgotten(monkeypatch):
-    monkeypatch.setattr(dependents, "FLOWS_KEPT", 3)
+    monkeypatch.setattr(joins, "FLOWS_KEPT", 3)
     cluster = nightly()
     flows = []
     for number in range(5):

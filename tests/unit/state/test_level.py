@@ -115,6 +115,7 @@ def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_d
         for path, (_, _, level, _) in described.items()
         for outer, (kind, *_) in described.items()
         if level > 1 and not path.startswith("state.") and path.startswith(f"{outer}.")
+        if described[".".join(path.split(".")[:2])][2] < level  # else the command's field is marked
         if any(container in kind for container in ("dict(", "list(", "set("))
     ]
     assert hidden == []

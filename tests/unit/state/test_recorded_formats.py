@@ -31,8 +31,8 @@ def faults(then: Format, now: Format, level: int) -> Iterator[str]:
             yield f"{path} is gone, and journals hold it"
             continue
         kind_now, default_now, _, marked = now[path]
-        yield from _changed(path, kind, kind_now, marked if _needed(now, path) > level else [])
-        if default_now != default:
+        yield from _changed(path, kind, kind_now, [it for it in marked if marked[it] > level])
+        if _filled(default_now) != _filled(default):
             yield f"{path} is {default_now!r} when it is left out, and was {default!r}"
     for path, (_, default, *_) in now.items():
         parent = path.rpartition(".")[0]
@@ -46,6 +46,13 @@ def faults(then: Format, now: Format, level: int) -> Iterator[str]:
             yield f"{path} is new and not marked: older nodes stop when they read it"
         elif parent and default == NO_DEFAULT:
             yield f"{path} is new and has no default: what was written before it cannot be read"
+
+
+def _filled(default: object) -> object:
+    """Return a struct's default without its empty tables, which are never written."""
+    if not isinstance(default, dict):
+        return default
+    return {name: _filled(value) for name, value in default.items() if value != {}}
 
 
 def _needed(now: Format, path: str) -> int:
@@ -104,9 +111,9 @@ def test_every_careless_change_is_found():
     assert told(Put__kind=["one of: a | b", "b", 1, []]) == ["Put.kind is 'b' when it is left out"]
     assert told(Put__kind=["one of: a", "a", 1, []]) == ["Put.kind cannot be b any more"]
     assert told(Put__kind=["one of: a | b | c", "a", 1, []]) == ["Put.kind can be c"]
-    assert told(Put__kind=["one of: a | b | c", "a", 2, ["c"]]) == []
+    assert told(Put__kind=["one of: a | b | c", "a", 2, {"c": 2}]) == []
     assert told(Put__why=["union(none, one of: a | b | c)", None, 1, []]) == ["Put.why can be c"]
-    assert told(Put__why=["union(none, one of: a | b | c)", None, 2, ["c"]]) == []
+    assert told(Put__why=["union(none, one of: a | b | c)", None, 2, {"c": 2}]) == []
     assert told(Put__new=["str", "", 1, []])[0].startswith("Put.new is new and not marked")
     assert told(Put__new=["str", NO_DEFAULT, 2, []])[0].startswith("Put.new is new and has no")
     assert told(Put__new=["str", "", 2, []]) == []

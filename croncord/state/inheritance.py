@@ -1,0 +1,65 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""What a workflow run passes from step to step, from feature level 4 on.
+
+A step takes the values that the workflow run was given for the parameters that the step declares.
+Defaults are not passed on: two jobs may use one name with different defaults on purpose. The node
+validates the values before it starts the script.
+"""
+
+import hashlib
+from collections.abc import Mapping
+
+import msgspec
+
+from croncord.domain.lifecycle import Trigger
+from croncord.domain.model import Job
+from croncord.domain.run import Inherited, Run
+from croncord.state.state import ClusterState
+
+
+def as_first_step(
+    state: ClusterState, job: Job, run: Run, values: Mapping[str, str], started_by: str = ""
+) -> Run:
+    """Return a run that begins a workflow run, with what its downstream steps inherit."""
+    if state.level < 4 or not run.fire_dependents or not state.jobs_after(job.name):
+        return run
+    inherited = Inherited(
+        values=dict(values),
+        secrets=run.secrets,
+        given=run.given,
+        is_backfill=run.trigger is Trigger.BACKFILL,
+        started_by=started_by,
+    )
+    return msgspec.structs.replace(run, inherited=inherited)
+
+
+def with_inheritance(state: ClusterState, job: Job, run: Run, upstream: Run, *, lane: str) -> Run:
+    """Return a step with what it inherits from an upstream run."""
+    if state.level < 4:
+        return run
+    inherited = msgspec.structs.replace(upstream.inherited, lane=lane)
+    upstream_job = state.jobs.get(upstream.job_id)
+    if upstream_job is None or set(upstream_job.spec.tags) != set(job.spec.tags):
+        # Tags grant access: with other tags, other users can edit this job and print what it gets.
+        inherited = msgspec.structs.replace(inherited, secrets=(), given=None)
+    kinds = {parameter.name: parameter.kind for parameter in job.spec.parameters}
+    given = inherited.given
+    if given is not None:
+        names = {name: file for name, file in given.names.items() if kinds.get(name) == "file"}
+        given = msgspec.structs.replace(given, names=names) if names else None
+    return msgspec.structs.replace(
+        run,
+        inherited=inherited,
+        environment={
+            name: inherited.values.get(name, default) for name, default in run.environment.items()
+        },
+        secrets=tuple(it for it in inherited.secrets if kinds.get(it.name) == "secret"),
+        given=given,
+    )
+
+
+def lane_after(job_id: str, slot: str) -> str:
+    """Return the lane of a step that a run of this job and slot starts by itself, not through a join."""
+    jobs, separator, nodes = slot.partition("/")
+    digest = hashlib.blake2b(f"{jobs} {job_id}".encode(), digest_size=6).hexdigest()
+    return f"{digest}{separator}{nodes}"

@@ -1,0 +1,191 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Joins: jobs with `after_mode` all, which start once per workflow run after all their upstream jobs.
+
+The table `flows` remembers the results that a join waits for.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+import msgspec
+
+from croncord.domain.model import Job
+from croncord.domain.outcome import Result, conditions, newest_in_slots, result_of, slots_overlap
+from croncord.domain.run import Flow, FlowEnd, Run, StepEnd
+from croncord.state.command import Command
+from croncord.state.dependents import decide_step, new_step
+from croncord.state.inheritance import lane_after
+from croncord.state.state import ClusterState
+
+FLOWS_KEPT = 10_000
+"""Beyond this, the oldest workflow run that is not active is forgotten. A resume brings it back."""
+_LANES_MAX: Final = 100
+"""Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
+_EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
+
+
+def joins_after(state: ClusterState, job: Job) -> list[Job]:
+    """Return the joins that depend directly on a job."""
+    return [each for each in state.jobs_after(job.name) if each.spec.after_mode == "all"]
+
+
+def note_end(state: ClusterState, ended: Run) -> list[str]:
+    """Remember the end of a run for its joins; returns the ids of the joins that may be ready now."""
+    upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
+    joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
+    if joins and (state.level >= 4 or result_of(ended) != "skipped"):
+        before = flow.ends.get(ended.job_id)
+        end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
+        ends = {**flow.ends, ended.job_id: end}
+        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=ends))
+    return [*flow.waiting, *(job.id for job in joins)]
+
+
+def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
+    """Return the results of a job after one or more of its runs have ended."""
+    steps = {step.run: step for step in _steps(before)} if before else {}
+    for run in runs:
+        result = result_of(run)
+        steps[run.id] = StepEnd(run=run.id, slot=run.slot, result=result, decided_at=run.decided_at)
+    ordered = sorted(steps.values(), key=lambda step: step.decided_at or _EARLIEST)
+    return FlowEnd(run=runs[-1].id, steps=tuple(newest_in_slots(ordered, lambda step: step.slot)))
+
+
+def _old_end(before: FlowEnd | None, ended: Run) -> FlowEnd:
+    """Return the results of a job as they are stored below feature level 4."""
+    failures = {**before.failed} if before else {}
+    failures.pop(ended.target, None)
+    if result_of(ended) == "failure":
+        failures[ended.target] = ended.id
+    return FlowEnd(run=ended.id, failed=failures)
+
+
+def _steps(end: FlowEnd) -> Sequence[StepEnd]:
+    """Return the results in either stored form."""
+    if end.steps:
+        return end.steps
+    failed = [
+        StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
+        for target, run in end.failed.items()
+    ]
+    return failed or [StepEnd(run=end.run, result="success")]
+
+
+def remember(state: ClusterState, flow_id: str, flow: Flow) -> None:
+    """Store a workflow run's entry as the newest one."""
+    state.flows.pop(flow_id, None)
+    state.flows[flow_id] = flow
+    while len(state.flows) > FLOWS_KEPT:
+        inactive = (it for it in state.flows if state.level < 4 or not state.runs_of_flow(it))
+        oldest = next((it for it in inactive if it != flow_id), None)
+        if oldest is None:
+            return
+        del state.flows[oldest]
+
+
+def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command) -> Iterable[Run]:
+    """Return the run records of a join, if this end was the last one that it waited for."""
+    job, flow = state.jobs.get(job_id), state.flows.get(ended.flow_id)
+    if job is None or job.spec.after_mode != "all" or flow is None or job.id in flow.decided:
+        return []
+    wanted = conditions(job)
+    upstream = [each for name in wanted if (each := state.job_named(name)) is not None]
+    if not upstream or any(each.id not in flow.ends for each in upstream):
+        return []
+    others = tuple(it for it in flow.waiting if it != job.id)
+    if _is_active(state, upstream, ended.flow_id):
+        if state.level >= 4 and job.id not in flow.waiting:
+            state.flows[ended.flow_id] = msgspec.structs.replace(flow, waiting=(*others, job.id))
+        return []
+    steps = {each.name: _steps(flow.ends[each.id]) for each in upstream}
+    results = {name: _worst(found) for name, found in steps.items()}
+    if "skipped" in results.values():  # until the skipped step is resumed
+        return []
+    decided = (*flow.decided, job.id)
+    state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
+    row = _new_join(state, job, ended, command, [flow.ends[each.id] for each in upstream])
+    starts = True
+    for name, result in results.items():
+        if wanted[name] & {"always", result}:
+            continue
+        if "success" not in wanted[name]:
+            return []
+        starts = False
+        failed = next(step.run for step in steps[name] if step.result == "failure")
+        row = msgspec.structs.replace(
+            row, upstream=failed, detail=f"run {failed} of {name} did not succeed"
+        )
+    return decide_step(state, job, row, starts=starts)
+
+
+def _worst(steps: Iterable[StepEnd]) -> Result:
+    results = {step.result for step in steps}
+    return "failure" if "failure" in results else "skipped" if "skipped" in results else "success"
+
+
+def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
+    """Whether one of these jobs has an active run in the workflow run, or can still get one."""
+    active = {run.job_id for run in state.runs_of_flow(flow_id)}
+    seen, todo = {job.id for job in upstream}, [*upstream]
+    while active and todo:
+        job = todo.pop()
+        if job.id in active:
+            return True
+        for name in conditions(job) if state.level >= 4 else ():
+            found = state.job_named(name)
+            if found is not None and found.id not in seen:
+                seen.add(found.id)
+                todo.append(found)
+    return False
+
+
+def _new_join(
+    state: ClusterState, job: Job, ended: Run, command: Command, ends: Sequence[FlowEnd]
+) -> Run:
+    joined = tuple(
+        run
+        for end in ends
+        for run in [it.run for it in sorted(end.steps, key=lambda it: it.slot)] or [end.run]
+    )
+    row = new_step(state, job, ended, command, lane="")
+    is_direct = state.level < 4 or ended.id in joined
+    return msgspec.structs.replace(
+        row, joined=joined, upstream=ended.id if is_direct else joined[-1]
+    )
+
+
+def reopen(state: ClusterState, job: Job, run: Run) -> None:
+    """Let the joins downstream of a repeated run be decided again, without the results that followed it."""
+    flow = state.flows.get(run.flow_id)
+    if flow is None:
+        return
+    following = _lanes_after(state, job, run.slot)
+    ends: dict[str, FlowEnd] = {}
+    for job_id, end in flow.ends.items():
+        if job_id not in following:
+            ends[job_id] = end
+        elif steps := tuple(it for it in end.steps if not _is_in(it.slot, following[job_id])):
+            ends[job_id] = msgspec.structs.replace(end, steps=steps)
+    decided = tuple(job_id for job_id in flow.decided if job_id not in following)
+    state.flows[run.flow_id] = msgspec.structs.replace(flow, ends=ends, decided=decided)
+
+
+def _lanes_after(state: ClusterState, job: Job, slot: str) -> dict[str, set[str]]:
+    """Return the ids of all downstream jobs, each with the lanes that a run in this slot leads to."""
+    found: dict[str, set[str]] = {}
+    todo = [(job, slot)]
+    while todo:
+        upstream, slot = todo.pop()
+        for each in state.jobs_after(upstream.name):
+            lane = "" if each.spec.after_mode == "all" else lane_after(upstream.id, slot)
+            lanes = found.setdefault(each.id, set())
+            if lane not in lanes and len(lanes) < _LANES_MAX:
+                lanes.add(lane)
+                todo.append((each, lane))
+    return found
+
+
+def _is_in(slot: str, lanes: Collection[str]) -> bool:
+    has_no_lane = not slot.partition("/")[0]  # a join, or a run from below feature level 4
+    return has_no_lane or any(slots_overlap(slot, lane) for lane in lanes)
