@@ -19,6 +19,7 @@ from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFou
 from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.run_files import StoredFiles
 from croncord.service.caller import Caller
+from croncord.service.filters import Values, combinations, values_of
 from croncord.service.given_files import stored_files
 from croncord.service.hidden_jobs import run_in_reach, text_in_reach
 from croncord.service.lookup import (
@@ -71,10 +72,10 @@ class RunService:
         caller: Caller,
         *,
         job: str = "",
-        state: str = "",
-        reason: str = "",
-        node: str = "",
-        trigger: str = "",
+        state: Values = "",
+        reason: Values = "",
+        node: Values = "",
+        trigger: Values = "",
         since: datetime | None = None,
         until: datetime | None = None,
         skipped: Skipped = "all",
@@ -96,22 +97,22 @@ class RunService:
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         agreed = await self._state_client.read(stale=stale)
-        where = RunFilter(
-            state=state,
-            reason=reason,
-            node=node,
-            trigger=trigger,
-            since=since,
-            until=until,
-        )
+        filters = [
+            RunFilter(state=s, reason=r, node=n, trigger=t, since=since, until=until)
+            for s, r, n, t in combinations(state, reason, node, trigger)
+        ]
 
         def page(which: Which, most: int, before: str) -> Sequence[Run]:
-            wanted = msgspec.structs.replace(
-                where, skipped=which != "others", paused=skipped != "unpaused"
-            )
-            if which == "skipped":
-                wanted = msgspec.structs.replace(wanted, state=RunState.SKIPPED)
-            return self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
+            found: list[Run] = []
+            for where in filters:
+                wanted = msgspec.structs.replace(
+                    where,
+                    state=RunState.SKIPPED if which == "skipped" else where.state,
+                    skipped=which != "others",
+                    paused=skipped != "unpaused",
+                )
+                found += self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
+            return sorted(found, key=lambda run: run.id, reverse=True)[:most]
 
         series: list[Series] = []
         if skipped in {"series", "unpaused"} and not state:
@@ -407,7 +408,7 @@ def _is_whole(log: LogInfo, status: LogStatus) -> bool:
     return not log.sha256 or status.info.sha256 == log.sha256
 
 
-def _check_choice(field: str, value: str, choices: type[StrEnum]) -> None:
-    if value and value not in list(choices):
-        message = f"{value[:64]!r} is not one of {', '.join(choices)}"
+def _check_choice(field: str, values: Values, choices: type[StrEnum]) -> None:
+    if unknown := [it for it in values_of(values) if it not in list(choices)]:
+        message = f"{unknown[0][:64]!r} is not one of {', '.join(choices)}"
         raise Invalid([FieldError(field, message)])

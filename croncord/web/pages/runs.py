@@ -7,6 +7,7 @@ from aiohttp import web
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
+from croncord.service.filters import values_of
 from croncord.service.runs import Skipped
 from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
@@ -14,9 +15,7 @@ from croncord.web.pages.frame import Frame
 from croncord.web.pages.moment import moment
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.saved_views import views_of
-
-_FILTERS = ("job", "state", "reason", "node", "trigger", "skipped")
-
+from croncord.web.query import RUN_FILTERS
 
 _WORDS: dict[str, dict[str, str]] = {
     "state": {state: look(state).word for state in RunState},
@@ -44,7 +43,8 @@ class RunList:
     async def show(self, request: web.Request) -> web.Response:
         """Show a hundred runs."""
         caller = auth.caller(request)
-        filters = {name: request.query.get(name, "") for name in _FILTERS}
+        filters: dict[str, Any] = {name: request.query.get(name, "") for name in ("job", "skipped")}
+        filters |= {name: values_of(request.query.getall(name, ())) for name in RUN_FILTERS}
         answer: dict[str, Any] = {"items": [], "next_cursor": None, "skipped": []}
         problem, zone = "", self._frame.choices(request).zone
         try:
@@ -67,7 +67,6 @@ class RunList:
         context = {
             "runs": answer["items"],
             "skipped": answer["skipped"],
-            "query": dict(request.query),
             "filters": filters,
             "filtered": any(filters.values()) or "since" in request.query,
             "problem": problem,
@@ -82,7 +81,7 @@ class RunList:
         return await self._frame.page(request, "runs.html", context)
 
 
-def _skipped(filters: Mapping[str, str]) -> Skipped:
+def _skipped(filters: Mapping[str, Any]) -> Skipped:
     """Return which skipped ticks are shown: those of paused jobs to who asks for them or for a job."""
     if filters["skipped"] == "none":
         return "none"
