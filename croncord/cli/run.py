@@ -179,6 +179,8 @@ async def show_run(client: Client, args: argparse.Namespace) -> None:
         say_json(run)
         return
     say(summary(run))
+    if len((outcome := run.get("outcome", {})).get("runs", ())) > 1:
+        say(f"Overall: {outcome['summary']}.")
     say_facts(_facts(run, datetime.now(UTC)))
     if run.get("excerpt"):
         say("last log lines:")

@@ -9,6 +9,7 @@ from croncord.service.views import RunView
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.api.runs import RUN, RUNS
 from croncord.web.api.start_body import read_start
+from croncord.web.api.waiting import WaitSeconds, wait_for_end
 
 
 class ContinueBody(Value, frozen=True, kw_only=True):
@@ -20,10 +21,21 @@ class ContinueBody(Value, frozen=True, kw_only=True):
     """New answers to what the job asks for, by name; the others are those of the run."""
 
 
-async def get(call: Call[ReadQuery]) -> web.Response:
+class FlowQuery(ReadQuery, frozen=True, kw_only=True):
+    """Options for reading a workflow."""
+
+    wait: WaitSeconds = 0
+    """Respond when the workflow has finished, after this many seconds at most."""
+
+
+async def get(call: Call[FlowQuery]) -> web.Response:
     """GET /flows/{flow}."""
-    stale = bool(call.query.stale)
-    return json_answer(await call.services.flows.get(call.caller, call.part("flow"), stale=stale))
+    flows, run_id, stale = call.services.flows, call.part("flow"), bool(call.query.stale)
+    flow = await flows.get(call.caller, run_id, stale=stale)
+    if call.query.wait and flow["state"] == "running":
+        await wait_for_end(call, run_id, call.query.wait, workflow=True)
+        flow = await flows.get(call.caller, run_id, stale=stale)
+    return json_answer(flow)
 
 
 async def go_on(call: Call[NoQuery]) -> web.Response:
@@ -44,8 +56,9 @@ ENDPOINTS = (
         method="GET",
         path="/api/v1/flows/{flow}",
         handler=get,
-        summary="Get a workflow and its steps by the ID of any run in the workflow",
-        query=ReadQuery,
+        summary="Get a workflow and its steps by the ID of any run in the workflow. Set "
+        "`wait` to wait up to that many seconds for the workflow to finish",
+        query=FlowQuery,
         answer=FlowView,
     ),
     Endpoint(

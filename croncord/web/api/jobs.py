@@ -9,6 +9,7 @@ from aiohttp import web
 
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Value
 from croncord.errors import NotFound, VersionChanged
+from croncord.service.run_outcomes import RunWithOutcome, with_outcome
 from croncord.service.views import Json, RunView
 from croncord.web.api.answers import JobAnswer, JobPage, JobVersions, Report
 from croncord.web.api.body import read_bytes
@@ -157,7 +158,7 @@ async def resume(call: Call[NoQuery]) -> web.Response:
 
 
 async def run(call: Call[WaitQuery]) -> web.Response:
-    """POST /jobs/{job}/run: 200 when it has ended by then, for who waits."""
+    """POST /jobs/{job}/run: with `wait`, the run that decides the outcome on all nodes."""
     wanted, files = await read_start(call, RunBody)
     key = wanted.idempotency_key or call.request.headers.get("Idempotency-Key", "")
     started = await call.services.jobs.run(
@@ -171,12 +172,14 @@ async def run(call: Call[WaitQuery]) -> web.Response:
         fire_dependents=wanted.fire_dependents,
         at=wanted.at,
     )
+    headers = {"Location": f"/api/v1/runs/{started['id']}"}
     if call.query.wait:
         await wait_for_end(call, started["id"], call.query.wait)
-        started = await call.services.runs.get(call.caller, started["id"])
-    status = 200 if call.query.wait and call.services.runs.has_ended(started["id"]) else 202
-    headers = {"Location": f"/api/v1/runs/{started['id']}"}
-    return json_answer(started, status=status, headers=headers)
+    group = call.services.flows.group(started["id"])
+    if call.query.wait:
+        started = await call.services.runs.get(call.caller, group.run.id)
+    status = 200 if call.query.wait and not group.is_open else 202
+    return json_answer(with_outcome(started, group), status=status, headers=headers)
 
 
 async def versions(call: Call[NoQuery]) -> web.Response:
@@ -362,11 +365,11 @@ ENDPOINTS = (
         "`multipart/form-data` with one part per file parameter and the JSON body in a "
         "part named `run.json`. If you reuse an idempotency key, the original run is returned. "
         "Returns 200 if you set `wait` and the run finishes within `wait` seconds, and 202 "
-        "otherwise",
+        "otherwise. With `wait`, a job that runs on every node returns the run with the worst state",
         role="operator",
         query=WaitQuery,
         body=RunBody,
-        answer=RunView,
+        answer=RunWithOutcome,
         status=202,
         other_status=200,
     ),

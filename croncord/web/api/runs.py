@@ -7,6 +7,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
+from croncord.service.run_outcomes import RunWithOutcome, with_outcome
 from croncord.service.views import RunView
 from croncord.web.api.answers import RunPage
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
@@ -92,10 +93,10 @@ async def get(call: Call[RunQuery]) -> web.Response:
     """GET /runs/{run}."""
     runs, run_id, stale = call.services.runs, call.part("run"), bool(call.query.stale)
     run = await runs.get(call.caller, run_id, stale=stale)
-    if call.query.wait and not runs.has_ended(run_id):
+    if call.query.wait:
         await wait_for_end(call, run_id, call.query.wait)
         run = await runs.get(call.caller, run_id, stale=stale)
-    return json_answer(run)
+    return json_answer(with_outcome(run, call.services.flows.group(run_id)))
 
 
 async def kill(call: Call[NoQuery]) -> web.Response:
@@ -148,9 +149,9 @@ ENDPOINTS = (
         path=RUN,
         handler=get,
         summary="Get a run, including the nodes that store its logs. Set `wait` to wait up to "
-        "that many seconds for the run to finish",
+        "that many seconds for the job to finish on all nodes",
         query=RunQuery,
-        answer=RunView,
+        answer=RunWithOutcome,
     ),
     Endpoint(
         method="POST",

@@ -6,6 +6,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
+from croncord.service import Services
 from croncord.web.api.endpoint import Call
 
 WAIT_SECONDS_MAX: Final = 3600
@@ -22,19 +23,35 @@ class WaitQuery(Value, frozen=True, kw_only=True):
     """Answer when the run has ended, after so many seconds at most."""
 
 
-async def wait_for_end(call: Call[Any], run_id: str, seconds: int) -> None:
-    """Return when the run has ended as far as this node knows, or when the time is up.
+async def wait_for_end(
+    call: Call[Any], run_id: str, seconds: int, *, workflow: bool = False
+) -> None:
+    """Return when the run's job has finished on all nodes, or its whole `workflow`, or the time is up.
 
-    It looks at this node's own copy, so it goes on while leaders change. A node that stops answers at
+    It reads this node's own copy, so it continues while leaders change. A node that stops responds at
     once, with what is known by then.
     """
-    clock = call.services.clock
+    services, clock = call.services, call.services.clock
     give_up_at = clock.monotonic() + seconds
-    while clock.monotonic() < give_up_at and not call.services.runs.has_ended(run_id):
+    watched = run_id
+    while clock.monotonic() < give_up_at:
+        if services.runs.has_ended(watched):  # only then are the other runs read
+            active = _active_run(services, run_id, workflow=workflow)
+            if active is None:
+                return
+            watched = active
         transport = call.request.transport
         if transport is None or transport.is_closing() or call.request.app[_CLOSING]:
             return
         await clock.sleep(_PAUSE_SECONDS)
+
+
+def _active_run(services: Services, run_id: str, *, workflow: bool) -> str | None:
+    if workflow:
+        groups = [step.group for step in services.flows.workflow(run_id).steps if step.group]
+    else:
+        groups = [services.flows.group(run_id)]
+    return next((group.run.id for group in groups if group.is_open), None)
 
 
 def end_waits_on_shutdown(app: web.Application) -> None:

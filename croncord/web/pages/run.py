@@ -67,6 +67,7 @@ class RunPage:
         )
         context = {
             "run": run,
+            "group": services.flows.group(run["id"]),
             "has_flow": services.flows.is_of_several(caller, run["id"]),
             "usual": usual(recent.get(run["job_id"], [])),
             "progress": None if progress is None else round(progress),

@@ -1,0 +1,125 @@
+"""Commands that wait exit by the outcome on all nodes, or of the whole workflow."""
+
+import json
+
+import pytest
+from waiting import HANG_SECONDS, eventually
+
+from croncord.cli.wait_for_workflow import _outcome_of_older_server
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.state.commands import ConcludeRuns, Conclusion
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    monkeypatch.setattr("croncord.cli.wait_for_run._FIRST_PAUSE_SECONDS", 0.01)
+
+
+async def play(office, *failing, skipping=""):
+    """Finish runs until none is active. `failing` are names of jobs or nodes."""
+    active = office.replica.state.open_runs
+    await eventually(lambda: active)
+    while active:
+        run = min(active.values(), key=lambda run: run.shard_index)
+        if run.job == skipping:
+            skip = Conclusion(
+                run_id=run.id, attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP
+            )
+            term = office.replica.state.term
+            await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
+            continue
+        name = run.target or "n1"
+        await office.launch(run.id, node=name)
+        await office.write(run.id, f"{run.job} on {name}\n".encode())
+        await office.finish(
+            run.id, "failed" if {name, run.job} & {*failing} else "succeeded", node=name
+        )
+
+
+@pytest.fixture
+def run_with(croncord, node):
+    def run(command, *failing, **options):
+        playing = node.start(play(node.office, *failing, **options))
+        result = croncord(*command.split())
+        playing.result(HANG_SECONDS)
+        return result
+
+    return run
+
+
+@pytest.fixture
+def rollout(node):
+    node.do(node.office.job("rollout", target={"every_node": True}))
+
+
+@pytest.fixture
+def etl(node):
+    node.do(node.office.job("extract"))
+    node.do(node.office.job("load", after=[{"job": "extract"}]))
+    node.do(node.office.job("page", after=[{"job": "extract", "on": "failure"}]))
+
+
+@pytest.mark.usefixtures("rollout")
+@pytest.mark.parametrize("server", ["current", "0.3"])
+def test_wait_fails_and_names_the_node_that_failed(run_with, monkeypatch, server):
+    if server == "0.3":
+        monkeypatch.setattr("croncord.web.api.runs.with_outcome", lambda run, _group: run)
+    status, out, _ = run_with("job run rollout --wait", "n2")
+    assert status == 1
+    assert out.startswith("rollout failed on 1 of 2 nodes.\n  n2: failed, run ")
+    assert run_with("job run rollout --wait")[:2] == (0, "rollout succeeded on 2 of 2 nodes.\n")
+
+
+@pytest.mark.usefixtures("rollout")
+def test_wait_prints_the_deciding_run_as_json(run_with):
+    status, out, _ = run_with("job run rollout --wait --json", "n2")
+    run = json.loads(out)
+    assert (status, run["state"], run["node"]) == (1, "failed", "n2")
+    assert [it["state"] for it in run["outcome"]["runs"]] == ["succeeded", "failed"]
+
+
+@pytest.mark.usefixtures("rollout")
+def test_follow_prints_the_logs_of_all_nodes(run_with):
+    status, out, err = run_with("job run rollout --follow", "n2")
+    assert (status, out) == (1, "rollout on n1\nrollout on n2\n")
+    assert "failed on 1 of 2 nodes" in err
+
+
+@pytest.mark.usefixtures("etl")
+def test_a_skipped_run_is_not_a_success(run_with):
+    assert run_with("job run extract --wait", skipping="extract")[0] == 1
+
+
+@pytest.mark.usefixtures("etl")
+def test_a_workflow_with_a_skipped_step_is_not_a_success(run_with):
+    status, out, _ = run_with("job run extract --wait-workflow --json", skipping="load")
+    assert (status, json.loads(out)["outcome"]) == (1, "incomplete")
+
+
+@pytest.mark.usefixtures("etl")
+def test_a_failed_workflow_is_retried_and_awaited(run_with, croncord, node):
+    status, out, _ = run_with("job run extract --wait-workflow", "load")
+    assert status == 1
+    assert out.splitlines()[-1].startswith("Workflow failed: 1 of 2 steps succeeded")
+    failed = node.state.result_of(node.state.job_named("load").id).worst.id
+    assert croncord("run", "workflow", failed)[0] == 0
+    assert croncord("run", "workflow", failed, "--wait")[0] == 1
+    status, out, _ = run_with(f"run continue {failed} --wait")
+    assert status == 0
+    assert out.splitlines()[-1].startswith("Workflow succeeded: 2 of 2 steps succeeded")
+
+
+@pytest.mark.parametrize(
+    ("state", "text", "outcome"),
+    [
+        ("succeeded", "", "succeeded"),
+        ("skipped", "", "incomplete"),
+        ("not_started", "users did not run", "incomplete"),
+        ("not_started", "only runs if extract fails", "succeeded"),
+    ],
+)
+def test_the_success_that_an_older_server_reports_is_checked(state, text, outcome):
+    first = {"job": "extract", "state": "succeeded", "text": "", "after": [], "runs": [{}]}
+    second = {"job": "load", "state": state, "text": text, "after": ["extract"], "runs": []}
+    flow = {"state": "succeeded", "parts": [first, second]}
+    assert _outcome_of_older_server(flow)["outcome"] == outcome

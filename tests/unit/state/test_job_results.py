@@ -1,0 +1,197 @@
+"""A job's state and health come from the runs of all nodes, in the order of events."""
+
+from datetime import timedelta
+
+import msgspec
+import pytest
+from builders import NOON, Cluster, at, node
+from hypothesis import given
+from hypothesis import strategies as st
+
+from croncord.domain.job_result import JobResult, with_run
+from croncord.domain.lifecycle import RunState, Trigger
+from croncord.domain.model import Dependency, Target
+from croncord.domain.outcome import job_outcome
+from croncord.domain.run import Run, run_id
+from croncord.notify.report import not_recovered
+from croncord.state.commands import PutNode, RequestKill
+from croncord.state.failing_jobs import failure_of
+from croncord.state.snapshot import decode_state, encode_state
+
+EVERY_NODE = Target(every_node=True)
+FAILED, SUCCEEDED = RunState.FAILED, RunState.SUCCEEDED
+
+
+def finished(state, target="", *, due=0, decided=0, nodes=1, **fields):
+    return Run(
+        id=run_id("id-job", at(due), f"{decided}", target),
+        job_id="id-job",
+        job="job",
+        job_version=1,
+        script_sha256="",
+        nominal_time=at(due),
+        due_at=at(due),
+        trigger=Trigger.MANUAL,
+        state=state,
+        target=target,
+        shard_count=nodes,
+        flow=f"flow-{due}",
+        decided_at=at(due + decided),
+        finished_at=at(due + decided),
+        **fields,
+    )
+
+
+def attention(cluster, name="job"):
+    state, job = cluster.state, cluster.state.job_named(name)
+    failure = failure_of(state, job, state.result_of(job.id), cluster.now - timedelta(days=1))
+    return failure and failure.text
+
+
+def finish_all(cluster, failing=()):
+    for run in cluster.claim_all():
+        cluster.finish(run, FAILED if run.node in failing else SUCCEEDED)
+
+
+def test_one_failure_among_500_nodes_decides_also_after_a_restart():
+    cluster = Cluster("n0")
+    cluster.add_job(target=EVERY_NODE)
+    state = cluster.state
+    for index in range(1, 500):
+        state.nodes[f"n{index}"] = node(f"n{index}")
+    runs = sorted(
+        (finished(SUCCEEDED, name, nodes=500) for name in state.nodes), key=lambda r: r.id
+    )
+    failed = msgspec.structs.replace(runs[0], state=FAILED)
+    for run in (failed, *runs[1:]):
+        state.close_run(run)
+    cluster.state = decode_state(encode_state(state))
+    assert cluster.state.digest() == state.digest()
+    assert failed not in cluster.state.recent["id-job"]
+    assert cluster.state.result_of("id-job").worst.id == failed.id
+    assert +cluster.state.last_states == {"failed": 1}
+    assert attention(cluster) == "failed on 1 of 500 nodes"
+    assert cluster.state.result_of("id-job").succeeded_at is None
+
+    cluster.state.close_run(finished(SUCCEEDED, failed.target, decided=60, nodes=500))
+    result = cluster.state.result_of("id-job")
+    assert (result.text, result.succeeded_at) == ("succeeded on 500 of 500 nodes", at(60))
+    assert attention(cluster) is None
+    cluster.state.check()
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("failing", ["n1", "n2", "n3", "n4"])
+def test_a_failure_on_any_one_node_is_the_state_of_the_job(level, failing):
+    cluster = Cluster("n1", "n2", "n3", "n4")
+    cluster.state.level = level
+    cluster.add_job(target=EVERY_NODE)
+    cluster.run_until(at(61))
+    finish_all(cluster, [failing])
+    assert cluster.state.last_state("id-job") == "failed"
+    assert attention(cluster) == "failed on 1 of 4 nodes"
+    assert bool(cluster.state.results) == (level == 4)
+
+
+def test_a_failure_from_before_the_upgrade_lasts_until_that_node_succeeds():
+    cluster = Cluster()
+    cluster.state.level = 3
+    cluster.add_job(target=EVERY_NODE)
+    cluster.run_until(at(61))
+    finish_all(cluster, ["n2"])
+    cluster.state.level = 4
+    cluster.run_until(at(121))
+    runs = {run.node: run for run in cluster.claim_all()}
+    cluster.finish(runs["n1"])
+    assert attention(cluster) == "failed on 1 of 3 nodes"
+    cluster.finish(runs["n2"])
+    assert attention(cluster) is None
+
+
+@given(st.data())
+def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
+    states = st.sampled_from([it for it in RunState if it not in ("pending", "running")])
+    runs = [
+        finished(data.draw(states), target, due=due, decided=decided, nodes=3)
+        for due in (0, 60)
+        for decided in range(data.draw(st.integers(1, 3)))
+        for target in ("n1", "n2", "n3")
+        if decided == 0 or data.draw(st.booleans())
+    ]
+    result = JobResult()
+    for run in data.draw(st.permutations(runs)):
+        result = with_run(result, run, EVERY_NODE, {it: node(it) for it in ("n1", "n2", "n3")})
+    expected = job_outcome(runs)
+    assert (result.worst.state, result.text) == (expected.state, expected.text)
+
+
+def test_a_failure_outlasts_any_number_of_skipped_runs():
+    cluster = Cluster()
+    cluster.add_job()
+    cluster.run_until(at(61))
+    finish_all(cluster, ["n1", "n2", "n3"])
+    cluster.add_job(paused=True)
+    cluster.run_until(at(600))
+    cluster.state = decode_state(encode_state(cluster.state))
+    assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", "failed")
+    cluster.now += timedelta(days=1)
+    assert attention(cluster) is None
+
+
+def test_a_failure_on_a_node_that_no_longer_matches_needs_no_attention():
+    cluster = Cluster()
+    for name in ("n1", "n2"):
+        cluster.do(PutNode(at=NOON, node=node(name, labels={"role": "web"})))
+    cluster.add_job(target=Target(every_node=True, labels={"role": "web"}))
+    cluster.run_until(at(61))
+    finish_all(cluster, ["n2"])
+    cluster.do(PutNode(at=cluster.now, node=node("n2", labels={"role": "db"})))
+    assert attention(cluster) is None
+
+
+def test_a_canceled_delayed_run_does_not_hide_the_runs_before_its_time():
+    cluster = Cluster()
+    job = cluster.add_job(schedule="@manual")
+    cluster.state.put_run(
+        later := msgspec.structs.replace(finished(RunState.PENDING, due=9000), is_later=True)
+    )
+    cluster.do(RequestKill(at=cluster.now, by="user:ada", run_id=later.id))
+    cluster.trigger(job)
+    cluster.decide()
+    finish_all(cluster, ["n1", "n2", "n3"])
+    assert cluster.state.last_state(job.id) == "failed"
+
+
+def test_a_job_whose_lock_is_never_free_needs_attention_until_it_succeeds():
+    cluster = Cluster()
+    cluster.trigger(cluster.add_job("holder", "@manual", locks=("db",)))
+    cluster.decide()
+    (holder,) = cluster.claim_all()
+    cluster.add_job(locks=("db",))
+    cluster.run_until(at(181))
+    assert attention(cluster) == "skipped"
+    assert not_recovered(cluster.state, NOON)[0].startswith("job: skipped, ")
+    cluster.finish(holder)
+    cluster.decide()
+    finish_all(cluster)
+    assert attention(cluster) is None
+
+
+def test_an_occasional_overlap_needs_no_attention():
+    cluster = Cluster()
+    cluster.add_job()
+    cluster.run_until(at(61))
+    cluster.claim_all()
+    cluster.run_until(at(121))
+    assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", None)
+
+
+def test_a_step_that_was_skipped_by_a_pause_needs_no_attention():
+    cluster = Cluster()
+    first = cluster.add_job("first", "@manual")
+    cluster.add_job(schedule="@manual", after=(Dependency(job="first"),), paused=True)
+    cluster.trigger(first)
+    cluster.decide()
+    finish_all(cluster)
+    cluster.add_job(schedule="@manual", after=(Dependency(job="first"),))
+    assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", None)
