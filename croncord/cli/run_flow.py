@@ -1,4 +1,4 @@
-"""`croncord run workflow` and `continue`: show a workflow, wait for it, and retry it from a step."""
+"""`croncord run workflow`, `continue` and `rerun`: show a workflow, wait for it, and repeat a step."""
 
 import argparse
 from typing import Any
@@ -14,7 +14,7 @@ from croncord.cli.wire import path_of
 
 
 def add_verbs_flow(verbs: Verbs[Any]) -> None:
-    """Add `workflow` and `continue`."""
+    """Add `workflow`, `continue` and `rerun`."""
     flow = add_verb(
         verbs,
         "workflow",
@@ -49,6 +49,15 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         metavar="KEY=VALUE",
         help="environment variable for the new run; repeatable; if you use this option, none of the variables passed to the original run are reused",
     )
+    again = add_verb(
+        verbs,
+        "rerun",
+        connected(rerun),
+        "run a job again with the same parameters, scheduled time and upstream results",
+        example="croncord run rerun 06kh1v7qbs8n2g5m9k3d0r4c --wait",
+    )
+    again.add_argument("run", metavar="RUN", help="run ID")
+    add_wait_option(again)
 
 
 def add_wait_option(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +78,13 @@ async def show_flow(client: Client, args: argparse.Namespace) -> int:
         say_json(flow)
     else:
         _say_steps(flow)
+        if "outcome" in flow:  # older servers do not send it
+            say(_result(flow))
     return 0
+
+
+def _result(flow: dict[str, Any]) -> str:
+    return f"Workflow {flow['outcome']}: {words.printable(flow['summary'])}."
 
 
 async def report_workflow(
@@ -80,7 +95,7 @@ async def report_workflow(
     `quiet` leaves standard output to the logs.
     """
     flow = await wait_for_workflow(client, run_id)
-    result = f"Workflow {flow['outcome']}: {words.printable(flow['summary'])}."
+    result = _result(flow)
     if quiet:
         note(result)
     elif as_json:
@@ -139,6 +154,13 @@ def _told(part: dict[str, Any], run: dict[str, Any] | None) -> str:
     ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
     last_line = run["excerpt"].rstrip().rpartition("\n")[2].strip()
     return ": ".join(filter(None, (reason, ended, last_line)))
+
+
+async def rerun(client: Client, args: argparse.Namespace) -> int:
+    """Run a run's job again with the same inputs."""
+    run = await client.post(path_of("runs", args.run, "rerun"))
+    message = f"Rerunning {words.cell(run['job'])} as run {run['id']}."
+    return await report_retry(client, args, run, message)
 
 
 async def continue_flow(client: Client, args: argparse.Namespace) -> int:

@@ -52,7 +52,7 @@ class Gates(NamedTuple):
     approval: Literal["required", "optional", "refused", "ignored"] = "required"
     deadline: bool = True
     skip_alert: Literal["each", "step", "persistent"] = "each"
-    """Which skipped runs are reported; see `croncord.domain.notify_rules`."""
+    """Which skipped runs are reported; see `croncord.domain.alert_rules`."""
 
 
 _SCHEDULED: Final = Gates(

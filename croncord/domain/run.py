@@ -160,11 +160,22 @@ class Inherited(Value, frozen=True, kw_only=True):
     lane: str = ""
     """The path that led to this run, as `DIGEST OF THE JOBS/NODE/NODE`: a job can run several times
     in one workflow run. A rerun of any step on that path leads to a run in the same lane."""
-    is_backfill: bool = False
+    backfill: str = ""
+    """The backfill that started the workflow run, as `backfill_key` names it."""
     started_by: str = ""
     """The user who started the workflow run, and therefore cannot approve its steps."""
     rerun_at: datetime | None = None
     """When this step or one upstream of it was last rerun."""
+
+    @property
+    def is_backfill(self) -> bool:
+        """Whether a backfill started the workflow run."""
+        return bool(self.backfill)
+
+
+def backfill_key(job_id: str, backfill_id: str) -> str:
+    """Identify a backfill among those of all jobs; empty without a backfill id."""
+    return f"{job_id}/{backfill_id}" if backfill_id else ""
 
 
 NOTHING_INHERITED: Final = Inherited()

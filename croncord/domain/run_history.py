@@ -86,7 +86,9 @@ _DUE = MappingProxyType(
 
 
 def _due(run: Run, spec: JobSpec | None) -> Step:
-    because = _DUE[run.trigger]
+    because = (
+        f"The run repeats run {run.rerun_of}, which was due" if run.rerun_of else _DUE[run.trigger]
+    )
     if run.trigger is Trigger.EVERY_NODE and run.by:
         is_boot = spec is not None and spec.target.on_boot and not spec.target.on_join
         came = " booted" if is_boot else " joined the cluster"

@@ -15,7 +15,7 @@ from croncord.service.idempotency import canonical, handling_repetition, key_reu
 from croncord.service.lookup import find_job
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, Time, View
-from croncord.state.backfill_apply import TICKS_MAX
+from croncord.state.backfill_apply import TICKS_MAX, runs_of_backfill
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.state import ClusterState
 
@@ -108,8 +108,10 @@ class BackfillService:
         """Return the backfills of a job that are not over."""
         agreed = await self._state_client.read(stale=stale)
         job = find_job(agreed, caller, ref)
-        names = sorted({run.backfill for run in agreed.runs_of_job(job.id) if run.backfill})
-        return [found for name in names if (found := self._find(job.id, name))]
+        names = {run.backfill for run in agreed.runs_of_job(job.id)}
+        keys = (run.inherited.backfill.partition("/") for run in agreed.open_runs.values())
+        names |= {name for job_id, _, name in keys if job_id == job.id}
+        return [found for name in sorted(names - {""}) if (found := self._find(job.id, name))]
 
     async def cancel(
         self, caller: Caller, ref: str, backfill_id: str, *, kill: bool = False
@@ -130,13 +132,13 @@ class BackfillService:
 
     def _find(self, job_id: str, backfill_id: str) -> Json | None:
         state = self._state_client.state
-        runs = [run for run in state.runs_of_job(job_id) if run.backfill == backfill_id]
-        if not runs:
+        runs = runs_of_backfill(state, job_id, backfill_id)
+        if not runs or job_id not in state.jobs:
             return None
         times = sorted(run.nominal_time for run in runs)
         running = sum(run.state is RunState.RUNNING for run in runs)
         ends = (iso_utc(times[0]), iso_utc(times[-1]))
-        return _view(runs[0].job, backfill_id, len(runs) - running, running, ends)
+        return _view(state.jobs[job_id].name, backfill_id, len(runs) - running, running, ends)
 
 
 def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
 from croncord.domain.outcome import (
     GroupOutcome,
@@ -21,7 +21,7 @@ from croncord.domain.outcome import (
     workflow_outcome,
 )
 from croncord.domain.preview import iso_utc
-from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, Inherited, Run
+from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, Inherited, Run, backfill_key
 from croncord.domain.run import run_id as id_of_run
 from croncord.domain.run_summary import RunSummary
 from croncord.domain.validation import environment_errors
@@ -373,7 +373,7 @@ def _inherited(run: Run, values: RunValues, given: GivenFiles | None) -> Inherit
         values=before.values | changed,
         secrets=tuple(sealed.values()),
         given=given or before.given,
-        is_backfill=before.is_backfill or run.trigger is Trigger.BACKFILL,
+        backfill=before.backfill or backfill_key(run.job_id, run.backfill),
     )
 
 

@@ -218,9 +218,11 @@ class RunView(View, frozen=True, kw_only=True):
     run's files of attempt 0."""
     approval: ApprovalView | None
     upstream: str
+    """The run of the upstream job that triggered this run."""
     flow: str
-    """Names what one trigger set off: the id of the run that began it, or its own if that is hidden."""
-    """The run of another job after whose end this one runs."""
+    """The ID of the first run of the workflow run, or this run's own ID if that run is hidden."""
+    rerun_of: str
+    """The run that this run repeats and supersedes."""
     fire_dependents: bool
     backfill: str
     """Which backfill it belongs to."""

@@ -5,7 +5,7 @@ import msgspec
 
 from croncord.domain.gates import GATES, Source
 from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run, run_id
+from croncord.domain.run import Run, backfill_key, run_id
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill
 from croncord.state.endings import file_runs
@@ -67,13 +67,19 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
     return Outcome(made, rows=tuple(rows))
 
 
+def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list[Run]:
+    """Return the active runs of a backfill: those of its job, then those of downstream steps."""
+    own = [run for run in state.runs_of_job(job_id) if run.backfill == backfill_id]
+    key = backfill_key(job_id, backfill_id)
+    steps = (it for it in state.open_runs.values() if key and it.inherited.backfill == key)
+    return own + [run for run in steps if not run.backfill]
+
+
 def cancel_backfill(state: ClusterState, command: CancelBackfill) -> Outcome:
     """End its runs as killed on request; the value is how many that concerned."""
     rows: list[Run] = []
     ended = 0
-    for run in state.runs_of_job(command.job_id):
-        if run.backfill != command.backfill_id:
-            continue
+    for run in runs_of_backfill(state, command.job_id, command.backfill_id):
         if run.state is RunState.PENDING or command.kill:
             outcome = request_kill(state, RequestKill(at=command.at, by=command.by, run_id=run.id))
             rows += outcome.rows

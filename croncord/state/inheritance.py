@@ -11,9 +11,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Job
-from croncord.domain.run import Inherited, Run
+from croncord.domain.run import Inherited, Run, backfill_key
 from croncord.state.state import ClusterState
 
 
@@ -27,7 +26,7 @@ def as_first_step(
         values=dict(values),
         secrets=run.secrets,
         given=run.given,
-        is_backfill=run.trigger is Trigger.BACKFILL,
+        backfill=backfill_key(job.id, run.backfill),
         started_by=started_by,
     )
     return msgspec.structs.replace(run, inherited=inherited)

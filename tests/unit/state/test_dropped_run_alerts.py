@@ -16,7 +16,7 @@ MANUAL, STEP, SCHEDULE = Trigger.MANUAL, Trigger.AFTER, Trigger.SCHEDULE
 LAST_WEEK = NOON - timedelta(days=7)
 OLD_RUNS = [
     {"trigger": Trigger.BACKFILL},
-    {"trigger": STEP, "inherited": Inherited(is_backfill=True)},
+    {"trigger": STEP, "inherited": Inherited(backfill="id-first/b1")},
     {"trigger": MANUAL, "rerun_of": "earlier"},
     {"trigger": STEP},
 ]
