@@ -237,6 +237,7 @@ class SimulatedNode:
             clock=self.clock.machine,
             journal=self.journal,
             offset=self.clock_watch.ahead_of_leader_ms,
+            ended_run=self.ledger.get,
         )
         reporter = Reporter(
             name=self.name,
