@@ -18,11 +18,11 @@ from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Job, Name, Parameter, Value
 from croncord.domain.repository_events import EVENT_VARIABLES, PAYLOAD_PARAMETER, RepositoryEvent
 from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
-from croncord.domain.run import Run
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller
+from croncord.service.flows import FlowService
 from croncord.service.given_files import Files, GivenFile
 from croncord.service.idempotency import handling_repetition
 from croncord.service.jobs import JobService
@@ -33,6 +33,7 @@ from croncord.service.sessions import derive
 from croncord.service.state_client import StateClient, caller_check
 from croncord.service.throttle import Throttle, guess_from
 from croncord.service.views import Json, Rows, Time, View
+from croncord.service.webhook_results import Links, RunOutcome, webhook_result
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 
 _PURPOSE: Final = "the end of a run"
@@ -80,28 +81,6 @@ class JobAddressView(View, frozen=True, kw_only=True):
     """Why it does nothing now; empty while it does."""
 
 
-class RunOutcome(View, frozen=True, kw_only=True):
-    """Status of a run that a webhook started.
-
-    Poll the URL in `again` for updates. `page` links to the run in the web UI.
-    """
-
-    run: str
-    job: str
-    state: str
-    ended: bool
-    """Whether nothing more will happen to it."""
-    exit_code: int | None
-    signal: int | None
-    outputs: dict[str, str]
-    """Values that the script reported with `::output`."""
-    metrics: dict[str, float]
-    again: str
-    """The address to look again. It tells of this run and starts nothing."""
-    page: str
-    """The run's page, for people who may see the job."""
-
-
 class Started(NamedTuple):
     """A run that was started through an address."""
 
@@ -125,12 +104,18 @@ class JobAddressService:
     """Keeps secret addresses of jobs, and starts jobs through them."""
 
     def __init__(
-        self, state_client: StateClient, access: AccessService, jobs: JobService, runs: RunService
+        self,
+        state_client: StateClient,
+        access: AccessService,
+        jobs: JobService,
+        runs: RunService,
+        flows: FlowService,
     ) -> None:
         self._state_client = state_client
         self._access = access
         self._jobs = jobs
         self._runs = runs
+        self._flows = flows
         self._throttle = Throttle(state_client.clock)
 
     # For who may run the job
@@ -268,10 +253,12 @@ class JobAddressService:
                 idempotency_key=idempotency_key,
             )
 
-    async def outcome(self, job_id: str, started: Started, remote: str, site: str) -> Json:
-        """Say how a run does that was started through an address of the job.
+    async def outcome(
+        self, job_id: str, started: Started, remote: str, site: str, *, workflow: bool
+    ) -> RunOutcome:
+        """Return the result of a webhook request on all nodes, or that of its whole `workflow`.
 
-        `site` is where our paths begin. Raises as `webhook` does.
+        `site` is the base URL for links. Raises as `webhook` does.
         """
         run_id, proof = started
         guess = guess_from(remote, run_id)
@@ -282,8 +269,15 @@ class JobAddressService:
                 _proof(address, run_id).encode(), proof.encode(errors="replace")
             ):
                 self._throttle.succeeded(guess.key)
-                run = self._runs.row(agreed, self.caller_of(job_id, address, remote), run_id)
-                return _outcome(run, site, proof)
+                caller = self.caller_of(job_id, address, remote)
+                self._runs.row(agreed, caller, run_id)  # NotFound after retention has deleted it
+                links = Links(
+                    again=f"{site}/api/v1/started/{job_id}/{run_id}/{proof}",
+                    page=f"{site}/runs/{run_id}",
+                )
+                group = self._flows.group(run_id)
+                steps = self._flows.workflow(run_id) if workflow else None
+                return webhook_result(agreed, caller, run_id, links, group=group, workflow=steps)
         raise _refused(run_id, remote)
 
     async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
@@ -360,20 +354,6 @@ def _problem(address: JobAddress) -> str:
 
 def _proof(address: JobAddress, run_id: str) -> str:
     return derive(address.sha256.encode(), _PURPOSE, run_id)
-
-
-def _outcome(run: Run, site: str, proof: str) -> Json:
-    view = RunOutcome.of(
-        run,
-        run=run.id,
-        ended=not run.is_open,
-        outputs=run.messages.outputs,
-        metrics=run.messages.metrics,
-        again=f"{site}/api/v1/started/{run.job_id}/{run.id}/{proof}",
-        page=f"{site}/runs/{run.id}",
-    )
-    fields: Json = write_fields(view)
-    return fields
 
 
 def _refused(what: str, remote: str) -> NotFound:

@@ -125,7 +125,9 @@ class Services:
             vault=vault,
         )
         self.trials = TrialService(state_client, self.runs, patterns)
-        self.addresses = JobAddressService(state_client, self.access, self.jobs, self.runs)
+        self.addresses = JobAddressService(
+            state_client, self.access, self.jobs, self.runs, self.flows
+        )
         self.pings = PingService(state_client, self.addresses, logs, name)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)

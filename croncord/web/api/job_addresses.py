@@ -1,8 +1,9 @@
-"""Secret addresses of a job: `/api/v1/jobs/{job}/addresses`, and the addresses themselves."""
+"""Managing webhooks and ping URLs (`/api/v1/jobs/{job}/addresses`), and the webhook URLs themselves."""
 
 import re
 from collections.abc import Iterable, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -16,11 +17,11 @@ from croncord.service.given_files import Files, GivenFile
 from croncord.service.job_addresses import (
     JobAddressView,
     NewJobAddress,
-    RunOutcome,
     Started,
     Webhook,
 )
 from croncord.service.views import View
+from croncord.service.webhook_results import RunOutcome
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
@@ -59,6 +60,15 @@ class IgnoredDelivery(View, frozen=True, kw_only=True):
     summary: str
 
 
+class ResultQuery(WaitQuery, frozen=True, kw_only=True):
+    """Options for the response of a webhook."""
+
+    workflow: bool = False
+    """Report and wait for the job's downstream jobs too."""
+    require_success: bool = False
+    """Respond with 424 after an unsuccessful end, and with 504 before the end."""
+
+
 class StartBody(Value, frozen=True, kw_only=True):
     """Parameters and environment variables for a run that a webhook starts.
 
@@ -91,7 +101,7 @@ async def withdraw(call: Call[NoQuery]) -> web.Response:
     return no_content()
 
 
-async def start(call: Call[WaitQuery]) -> web.Response:
+async def start(call: Call[ResultQuery]) -> web.Response:
     """POST /start/{job_id}/{key}."""
     addresses, remote = call.services.addresses, auth.address_of(call.request)
     webhook = await addresses.webhook(call.part("job_id"), call.part("key"), remote)
@@ -105,7 +115,7 @@ async def start(call: Call[WaitQuery]) -> web.Response:
     return await _outcome(call, started)
 
 
-async def _start_generic(call: Call[WaitQuery], webhook: Webhook) -> Started:
+async def _start_generic(call: Call[ResultQuery], webhook: Webhook) -> Started:
     request = call.request
     try:
         wanted, files = await _wanted(call, webhook.parameters)
@@ -127,22 +137,36 @@ async def _start_generic(call: Call[WaitQuery], webhook: Webhook) -> Started:
         raise
 
 
-async def look_again(call: Call[WaitQuery]) -> web.Response:
+async def look_again(call: Call[ResultQuery]) -> web.Response:
     """GET /started/{job_id}/{run_id}/{proof}."""
     return await _outcome(call, Started(call.part("run_id"), call.part("proof")))
 
 
-async def _outcome(call: Call[WaitQuery], started: Started) -> web.Response:
-    """Tell how the run does, after waiting for its end: 200 when it has ended, 202 when it has not."""
+async def _outcome(call: Call[ResultQuery], started: Started) -> web.Response:
+    """Wait as the query asks, and respond with the result."""
+    query = call.query
     job_id, remote, site = call.part("job_id"), auth.address_of(call.request), site_of(call.request)
-    outcome = await call.services.addresses.outcome(job_id, started, remote, site)
-    if call.query.wait and not outcome["ended"]:
-        await wait_for_end(call, started.run_id, call.query.wait)
-        outcome = await call.services.addresses.outcome(job_id, started, remote, site)
-    return json_answer(outcome, status=200 if outcome["ended"] else 202)
+    read = partial(
+        call.services.addresses.outcome, job_id, started, remote, site, workflow=query.workflow
+    )
+    outcome = await read()
+    if query.wait and not outcome.ended:
+        await wait_for_end(call, started.run_id, query.wait, workflow=query.workflow)
+        outcome = await read()
+    if kept := [f"{name}=true" for name in ("workflow", "require_success") if getattr(query, name)]:
+        outcome = msgspec.structs.replace(outcome, again=f"{outcome.again}?{'&'.join(kept)}")
+    return json_answer(outcome, status=_status(outcome, query))
 
 
-async def _wanted(call: Call[WaitQuery], asked: Sequence[Parameter]) -> tuple[StartBody, Files]:
+def _status(outcome: RunOutcome, query: ResultQuery) -> HTTPStatus:
+    if not query.require_success:
+        return HTTPStatus.OK if outcome.ended else HTTPStatus.ACCEPTED
+    if not outcome.ended:
+        return HTTPStatus.GATEWAY_TIMEOUT  # `curl --retry` repeats this status, but not 424
+    return HTTPStatus.OK if outcome.state == "succeeded" else HTTPStatus.FAILED_DEPENDENCY
+
+
+async def _wanted(call: Call[ResultQuery], asked: Sequence[Parameter]) -> tuple[StartBody, Files]:
     """Return what the body says: JSON, a form whose fields are the values and files, or a file."""
     request = call.request
     names = [it.name for it in asked if it.kind == "file"]
@@ -222,10 +246,13 @@ ENDPOINTS = (
         path="/api/v1/start/{job_id}/{key}",
         handler=start,
         summary="Start a job through its webhook. Send parameters as JSON or as a form. Send an "
-        "input file as a form field or as the whole body. Returns 200 if the run "
-        "finishes within `wait` seconds, and 202 otherwise",
+        "input file as a form field or as the whole body. Returns 200 if the job, or with "
+        "`workflow` its whole workflow, finishes within `wait` seconds, and 202 otherwise. With "
+        "`require_success`, an unsuccessful end returns 424 and an active run 504. A GitHub or "
+        "GitLab webhook takes that service's payload instead, and returns 200 with `ignored` and "
+        "`summary` for an event that starts no run",
         role=None,
-        query=WaitQuery,
+        query=ResultQuery,
         body=StartBody,
         answer=RunOutcome,
         status=202,
@@ -238,7 +265,7 @@ ENDPOINTS = (
         summary="Get the status of a run that a webhook started. The webhook's response contains "
         "the URL of this endpoint in the field `again`",
         role=None,
-        query=WaitQuery,
+        query=ResultQuery,
         answer=RunOutcome,
         status=202,
         other_status=200,

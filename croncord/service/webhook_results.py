@@ -1,0 +1,116 @@
+"""The response of a webhook: the result of its job on all nodes, or of the whole workflow."""
+
+from typing import NamedTuple
+
+from croncord.domain.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
+from croncord.domain.run import Run
+from croncord.domain.run_history import REASONS
+from croncord.service.caller import Caller
+from croncord.service.lookup import sees_job_id
+from croncord.service.views import View
+from croncord.state.state import ClusterState
+
+
+class NodeResult(View, frozen=True, kw_only=True):
+    """One run that a webhook started. A job that runs on every node has one run per node."""
+
+    run: str
+    node: str | None
+    state: str
+    reason: str | None
+    exit_code: int | None
+    signal: int | None
+    outputs: dict[str, str]
+    metrics: dict[str, float]
+
+
+class StepState(View, frozen=True, kw_only=True):
+    """One step of a workflow. Without a run, `state` is `waiting`, `not_needed` or `not_run`."""
+
+    job: str
+    state: str
+
+
+class RunOutcome(View, frozen=True, kw_only=True):
+    """Status of the runs that a webhook request started.
+
+    `state` is an active state until the runs on all nodes have `ended`, and then the worst state.
+    `reason`, `exit_code`, `signal`, `outputs` and `metrics` come from the run with that state. With
+    `workflow=true`, `state`, `ended` and `summary` describe the whole workflow, and `steps` lists the
+    steps that the webhook's creator can see. Poll the URL in `again` for updates. `page` links to the
+    run in the web UI.
+    """
+
+    run: str
+    job: str
+    state: str
+    ended: bool
+    summary: str
+    reason: str | None
+    exit_code: int | None
+    signal: int | None
+    outputs: dict[str, str]
+    metrics: dict[str, float]
+    runs: list[NodeResult]
+    steps: list[StepState]
+    again: str
+    page: str
+
+
+class Links(NamedTuple):
+    """The URLs in a response."""
+
+    again: str
+    page: str
+
+
+def webhook_result(
+    state: ClusterState,
+    caller: Caller,
+    run_id: str,
+    links: Links,
+    *,
+    group: GroupOutcome,
+    workflow: WorkflowOutcome | None,
+) -> RunOutcome:
+    """Return the response for a run's group, or for its workflow if one is given."""
+    steps = workflow.steps if workflow else ()
+    return RunOutcome.of(
+        _node_result(group.run),
+        run=run_id,
+        job=group.run.job,
+        state=workflow.state if workflow else group.state,
+        ended=workflow.state != "running" if workflow else not group.is_open,
+        summary=workflow.text if workflow else _summary(state, group),
+        runs=[_node_result(run) for run in sorted(group.runs, key=lambda run: run.shard_index)],
+        steps=[_step(step) for step in steps if sees_job_id(state, caller, step.job_id)],
+        again=links.again,
+        page=links.page,
+    )
+
+
+def _node_result(run: Run) -> NodeResult:
+    return NodeResult.of(
+        run,
+        run=run.id,
+        node=run.node or run.target or None,
+        outputs=run.messages.outputs,
+        metrics=run.messages.metrics,
+    )
+
+
+def _summary(state: ClusterState, group: GroupOutcome) -> str:
+    """Explain the result without the run's `detail`, which can name other jobs."""
+    run = group.run
+    job = state.jobs[run.job_id]
+    if run.awaits_approval:
+        return "waiting for approval"
+    if run.is_open or run.reason not in REASONS:
+        return group.text
+    return f"{group.text}: {REASONS[run.reason](job.spec)}"
+
+
+def _step(step: StepOutcome) -> StepState:
+    if step.group is None or step.result == "not_run":
+        return StepState(job=step.job, state="waiting" if step.result == "open" else step.result)
+    return StepState(job=step.job, state=step.group.state)
