@@ -109,8 +109,10 @@ class OutputRecorder:
 def _secrets_in(values: Mapping[str, str], visible: str, mask: Mask) -> set[str]:
     secrets: set[str] = set()
     for name, value in values.items():
-        found = {*mask.find(f"{name}={value}"), *mask.find(value)}
-        if not found and value != visible and len(value) >= CHARACTERS_MIN:
-            found = {value}  # the secret continues on the next line
-        secrets |= found
+        found = {*mask.find(name), *mask.find(value)}
+        if not found.issuperset(mask.find(f"{name}={value}")):  # a secret includes the `=`
+            found |= {name, value}
+        elif not found and value != visible:  # a secret continues on the next line
+            found = {value}
+        secrets |= {it for it in found if len(it) >= CHARACTERS_MIN}
     return secrets

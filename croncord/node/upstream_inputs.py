@@ -61,8 +61,9 @@ class UpstreamInputs:
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """The parts of the outputs that must be masked."""
-        return tuple(sorted({it for outputs in self._outputs.values() for it in outputs.secrets}))
+        """The parts of the outputs that must be masked, also in the form that `as_json` gives them."""
+        plain = {it for outputs in self._outputs.values() for it in outputs.secrets}
+        return tuple(sorted(plain | {msgspec.json.encode(it).decode()[1:-1] for it in plain}))
 
     def variables(self) -> dict[str, str]:
         """Return the outputs as variables. Of several with one name, the last run's counts."""

@@ -4,7 +4,7 @@
 import msgspec
 
 from croncord.domain.gates import pause_when_due
-from croncord.domain.lifecycle import RunState
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.run import Run
 from croncord.state.clock_commands import BeginLaterRuns
@@ -32,6 +32,14 @@ def begin_later_runs(state: ClusterState, command: BeginLaterRuns) -> Outcome:
             row = not_launched(fresh, RunState.SKIPPED, reason, command)
             rows += end_run(state, row, command)
             continue
+        if state.level >= 4 and (names := _removed_parameters(state, defined, run)):
+            detail = (
+                f"invalid parameters: the job no longer has {', '.join(names)}. "
+                "The job changed after the run was requested. Request the run again."
+            )
+            row = not_launched(fresh, RunState.FAILED, Reason.START_FAILED, command, detail)
+            rows += end_run(state, row, command)
+            continue
         runs = for_each_node(state, defined, fresh)
         rows += file_runs(state, [_ended_now(each, command) for each in runs], command)
     return Outcome(tuple(begun), rows=tuple(rows))
@@ -48,6 +56,18 @@ def _as_of_now(job: Job, run: Run) -> Run:
         locks=job.spec.locks,
         environment=job.spec.usual_values() | run.environment,
     )
+
+
+def _removed_parameters(state: ClusterState, job: Job, run: Run) -> list[str]:
+    """Return the parameters that a run has values for and that were since renamed or removed.
+
+    The node checks all other values, but cannot distinguish these from plain variables.
+    """
+    requested = state.job_version(job.id, run.job_version) or job
+    given = {name for name, value in run.environment.items() if value}
+    given |= {secret.name for secret in run.secrets} | set(run.given.names if run.given else ())
+    given -= {parameter.name for parameter in job.spec.parameters}
+    return [it.name for it in requested.spec.parameters if it.name in given]
 
 
 def _ended_now(run: Run, command: BeginLaterRuns) -> Run:

@@ -175,6 +175,7 @@ async def test_outputs_with_secrets_arrive_unchanged_and_stay_masked_along_the_w
         ("shop", "::output ${DB}_dir=/srv", "shop_dir", "/srv"),
         ("c2hvcA==", "::output $DB", "c2hvcA", "="),
         ("admin\nsecond line", "::output user=$DB", "user", "admin"),
+        ('shop"1', "::output db=$DB", "db", 'shop"1'),
         ("shop ", "::output db=$DB", "db", "shop"),
         ("shop", "::output title=*** done ***", "title", "*** done ***"),
     ],
@@ -182,7 +183,8 @@ async def test_outputs_with_secrets_arrive_unchanged_and_stay_masked_along_the_w
 async def test_no_part_of_a_secret_is_visible_in_an_output(site, secret, line, name, value):
     await site.secret("DB", secret)
     await site.job("a", f'echo "{line}"', secrets=["DB"])
-    await site.job("b", 'env | grep ^CRONCORD_OUTPUT | tee "$CRONCORD_FILES/seen"', "a")
+    script = 'env | grep ^CRONCORD_OUTPUT | tee "$CRONCORD_FILES/seen"'
+    await site.job("b", f'{script}; cat "$CRONCORD_UPSTREAM_RUNS"', "a")
     first, second = await site.run("a"), await site.step("b")
     assert site.saw(second, f"CRONCORD_OUTPUT_{name}={value}")
     assert secret[:4] not in repr(first.messages) + site.log(second)
@@ -329,6 +331,18 @@ async def test_a_delayed_run_does_not_start_with_a_value_that_became_invalid(
     assert f"invalid parameters: P: {error}" in site.refusal(await site.step("restore"))
 
 
+@pytest.mark.parametrize("level", [3, 4])
+async def test_a_delayed_run_does_not_start_if_its_parameter_was_renamed(site, level):
+    await site.job("restore", "true", parameters=[{"name": "DRY_RUN"}])
+    await site.trigger_delayed("restore", DRY_RUN="true")
+    await site.job("restore", "true", parameters=[{"name": "DRY"}])
+    await site.begin_delayed()
+    if level == 3:
+        assert (await site.step("restore")).state is RunState.SUCCEEDED
+    else:
+        assert "the job no longer has DRY_RUN" in site.refusal(await site.result("restore"))
+
+
 async def test_a_delayed_run_keeps_valid_values_and_free_variables(site):
     declared = [{"name": "N", "pattern": "[0-9]+"}, {"name": "DRY"}, {"name": "EMPTY"}]
     await site.job("restore", "true", parameters=declared)
@@ -364,7 +378,9 @@ async def test_a_worker_gets_an_upstream_record_that_its_member_finds_later(site
     await site.stop()
     await site.assign("b")
     state, history = site.replica.state, {}
-    state.nodes["n1"] = Node(name="n1", http="", raft="", joined_at=first.due_at)
+    state.nodes["n1"] = Node(
+        name="n1", http="", raft="", joined_at=first.due_at, changed_at=first.due_at
+    )
     monkeypatch.setattr(type(state), "run", lambda *_: None)
     book = OrderBook("n1", (), history.get)
     assert (book.news(state, {}).before, book.news(state, {})) == ((), None)
