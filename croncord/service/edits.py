@@ -69,7 +69,8 @@ def version_rows(kept: Sequence[Job]) -> Rows:
     before: Json | None = None
     for job in kept:
         definition = spec_json(job.spec)
-        diff = [] if before is None else _diff(before, definition)
+        complete = write_fields(job.spec) | definition  # `definition` omits unset newer fields
+        diff = [] if before is None else _diff(before, complete)
         told.append(
             {
                 "version": job.version,
@@ -80,7 +81,7 @@ def version_rows(kept: Sequence[Job]) -> Rows:
                 "definition": definition,
             }
         )
-        before = definition
+        before = complete
     return told[::-1]
 
 

@@ -280,3 +280,11 @@ async def test_the_daemon_log_does_not_contain_the_key(door, caplog):
         await door.ask(method, path + ending, role=None)
     assert caplog.text.count("/api/v1/ping/") == 4
     assert path.rpartition("/")[2] not in caplog.text
+
+
+async def test_the_version_history_shows_a_deadline_that_was_added_and_removed(door):
+    await make(door)
+    for value in ("2h", None):
+        await door.ask("PATCH", "/api/v1/jobs/dump", json={"must_end_by": value})
+    versions = (await door.get("/api/v1/jobs/dump/versions"))["items"]
+    assert [it["changed"] for it in versions] == [["must_end_by"], ["must_end_by"], []]
