@@ -1,0 +1,67 @@
+"""External runs since feature level 4: run IDs, logs, alerts and timeouts."""
+
+import msgspec
+from scene import Scene, scene
+from scenes_of_notices import listened
+
+from croncord.domain.credentials import JobAddress
+from croncord.domain.model import Dependency, Job, Notify
+from croncord.domain.run import LogInfo
+from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
+from croncord.state.ping_commands import AttachPingLog, CheckExternalRuns, PingUrlCheck, RecordPing
+
+
+def _ping_url(cluster: Scene, job: Job) -> dict[str, str]:
+    """Create a ping URL, and return the fields that a ping to it has."""
+    made = JobAddress(
+        id="host",
+        name="host",
+        sha256="0" * 64,
+        created_at=cluster.now,
+        created_by="user:ada",
+        purpose="report",
+    )
+    cluster.do(PutJobAddress, job_id=job.id, made=made)
+    return {"job_id": job.id, "address_id": "host", "by": "address:host"}
+
+
+@scene
+def external_runs_overlap_and_get_logs() -> Scene:
+    """Repeated pings count once, messages go to their run, and a log is attached once."""
+    cluster = listened("chat")
+    url = _ping_url(cluster, cluster.job("dump"))
+    for event, rid in (
+        *(("log", ""), ("start", "a"), ("start", "b"), ("start", "a"), ("log", "b")),
+        *(("success", "a"), ("success", "a"), ("failure", "a"), ("failure", "b")),
+    ):
+        cluster.do(RecordPing, **url, event=event, rid=rid, text=f"{event} {rid}")
+        cluster.wait(7)
+    run = cluster.do(RecordPing, **url, event="failure", exit_code=3221225477).value
+    log = LogInfo(bytes=3, lines=1, sha256="1" * 64, complete=True)
+    for _ in range(2):
+        cluster.do(AttachPingLog, run=msgspec.structs.replace(run, log=log, replicas=("n1",)))
+    cluster.do(RecordPing, **url | {"address_id": "gone"}, event="success")
+    return cluster
+
+
+@scene
+def external_runs_time_out() -> Scene:
+    """Each alert is sent once, late results get their own records, and a revoked URL is forgotten."""
+    cluster = listened("chat")
+    notify = Notify(too_long_seconds=10)
+    job = cluster.job("dump", notify=notify, must_end_by="20s", timeout_seconds=60)
+    cluster.job("load", after=(Dependency(job="dump"),))
+    url = _ping_url(cluster, job)
+    for rid in "ab":
+        cluster.do(RecordPing, **url, event="start", rid=rid)
+    cluster.wait(20)
+    deadlines = {run.id: cluster.now for run in cluster.state.external_runs["host"].active}
+    checks = (PingUrlCheck(address_id="host", deadlines=deadlines),)
+    for _ in range(4):
+        cluster.do(CheckExternalRuns, checks=checks)
+        cluster.wait(20)
+    for event, rid in (("failure", "a"), ("success", "b"), ("start", "c")):
+        cluster.do(RecordPing, **url, event=event, rid=rid)
+    cluster.do(WithdrawJobAddress, job_id=job.id, address_id="host")
+    cluster.do(CheckExternalRuns, checks=checks)
+    return cluster
