@@ -12,7 +12,7 @@ from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
 from croncord.state.overlapping import overlapping_runs
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, join_names
 from croncord.vitals import NodeReport
 
 
@@ -139,7 +139,25 @@ def _node(
     if reason is Reason.NO_CAPACITY and pressed:
         told = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
         return _told(run, f"is waiting for a node with free resources: {told}")
+    if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
+        return _told(run, f"is waiting: {drained}", rule="drain")
     return _told(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
+
+
+def drained_nodes(state: ClusterState, run: Run, job: Job) -> str:
+    """Name the drained nodes on which a run without an available node could start; empty for none."""
+    names = [
+        node.name
+        for node in state.nodes.values()
+        if node.draining and run.target in ("", node.name) and matches(job.spec.target, node)
+    ]
+    if not names:
+        return ""
+    verb = "is" if len(names) == 1 else "are"
+    return (
+        f"{join_names(names)} {verb} drained (see `croncord node undrain`), and no other matching "
+        "node is available"
+    )
 
 
 def _told(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:

@@ -11,7 +11,7 @@ from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.pending_reason import held_up, no_node
+from croncord.service.pending_reason import drained_nodes, held_up, no_node
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
 from croncord.state.state import ClusterState
@@ -78,4 +78,6 @@ def _reason(state: ClusterState, run: Run, leader: str, node_reports: Sequence[N
     if run.node is not None:
         return "" if held_up(state, run) else f"node {run.node} has not started the run"
     reason = no_node(state, run, job, leader, node_reports)
+    if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
+        return drained
     return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](job.spec)
