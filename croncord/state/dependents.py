@@ -83,6 +83,8 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 
     `former` is the job's name so far, if the jobs that depend on it follow a rename.
     """
+    if not _may_close_cycle(state, job_id, spec, former):
+        return []
     came_from: dict[str, str] = {}
     todo = [spec.name]
     while todo:
@@ -99,6 +101,15 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
                 came_from[upstream] = name
                 todo.append(upstream)
     return []
+
+
+def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
+    """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
+    upstream, old = {entry.job for entry in spec.after}, state.jobs.get(job_id)
+    if state.level >= 4 and old is not None and old.name == spec.name:
+        upstream -= {entry.job for entry in old.spec.after}
+    names = (spec.name, former)
+    return bool(upstream) and any(name in upstream or state.jobs_after(name) for name in names)
 
 
 def _after(job: Job | None, replaced: str) -> tuple[Dependency, ...]:
