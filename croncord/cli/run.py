@@ -17,7 +17,7 @@ from croncord.cli.output import (
     say_table,
     state_colour,
 )
-from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, duration
+from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
 from croncord.cli.run_approval import add_verbs_approval
 from croncord.cli.run_files import add_verb_files
 from croncord.cli.run_flow import add_verbs_flow
@@ -43,7 +43,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "list runs, newest first",
         example="croncord run list --job backup --state failed --since 2026-11-01",
     )
-    listing.add_argument("--job", metavar="NAME", help="only runs of this job")
+    listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
     add_run_filters(listing)
     show = add_verb(
         verbs,
@@ -79,26 +79,32 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
     """Add the options that choose among runs."""
     parser.add_argument(
         "--state",
+        action="append",
         choices=[s.value for s in RunState],
         metavar="STATE",
-        help="only runs in this state: %(choices)s",
+        help="only runs in this state (repeatable): %(choices)s",
     )
     parser.add_argument(
         "--reason",
+        action="append",
         choices=[r.value for r in Reason],
         metavar="REASON",
-        help="only runs with this reason: %(choices)s",
+        help="only runs with this reason (repeatable): %(choices)s",
     )
-    parser.add_argument("--node", metavar="NAME", help="only runs on this node")
+    parser.add_argument(
+        "--node", action="append", metavar="NAME", help="only runs on this node (repeatable)"
+    )
     parser.add_argument(
         "--trigger",
+        action="append",
         choices=[t.value for t in Trigger],
         metavar="TRIGGER",
-        help="only runs with this trigger: %(choices)s",
+        help="only runs with this trigger (repeatable): %(choices)s",
     )
     add_since_and_until(parser)
     parser.add_argument(
         "--skipped",
+        action=SingleValue,
         choices=("all", "none", "series", "unpaused"),
         help="how to list skipped runs: 'all' lists each one; 'none' hides them; 'series' collapses a long series of "
         "skipped runs into one line; 'unpaused' is like 'series' but hides the skipped runs of paused jobs; "

@@ -134,7 +134,9 @@ def address(
     """
     merged: dict[str, list[str | int | None]] = {}
     for name, value in parameters.items():
-        merged.setdefault(name, []).extend(value if isinstance(value, list | tuple) else [value])
+        merged.setdefault(name, []).extend(
+            [value] if isinstance(value, str | int | None) else value
+        )
     merged |= {name: [value] for name, value in changes.items()}
     kept = tuple((k, v) for k, values in merged.items() for v in values if v not in ("", None))
     return f"{path}?{_encoded(kept)}" if kept else path

@@ -29,10 +29,10 @@ class RunsQuery(ReadQuery, frozen=True, kw_only=True):
 
     job: str = ""
     """Name or id."""
-    state: str = ""
-    reason: str = ""
-    node: str = ""
-    trigger: str = ""
+    state: tuple[str, ...] = ()
+    reason: tuple[str, ...] = ()
+    node: tuple[str, ...] = ()
+    trigger: tuple[str, ...] = ()
     since: datetime | None = None
     """Nominal time, inclusive."""
     until: datetime | None = None

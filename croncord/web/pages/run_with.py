@@ -140,7 +140,8 @@ class RunWithPage:
         errors: dict[str, list[str]] = {}
         for wrong in error.errors if error else ():
             errors.setdefault(wrong.field, []).append(wrong.message)
-        services, kept, kept_secrets = self._frame.services, {}, []
+        services, kept = self._frame.services, {}
+        kept_secrets: list[str] = []
         if part or like:
             earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
             kept = earlier["given"]

@@ -1,0 +1,123 @@
+"""Repeated filters combine in the API, on pages and in bulk actions; other repetitions are rejected."""
+
+import html
+import re
+
+import pytest
+from page_visitor import check_html
+from sample_services import ADMIN
+
+JOBS = {"both": ["billing", "prod"], "billing": ["billing"], "prod": ["prod"], "off": ["prod"]}
+
+
+@pytest.fixture(autouse=True)
+async def _jobs(office):
+    for name, tags in JOBS.items():
+        await office.job(name, tags=tags, paused=name == "off")
+    await office.ran("billing", state="failed")
+    await office.ran("prod")
+    await office.run("both")
+
+
+def listed(page):
+    return set(re.findall(r'<a id="n\d+" href="[^"]+">(\w+)</a>', page))
+
+
+def hidden_fields(page, prefix):
+    pairs = re.findall(rf'type="hidden" name="({prefix}[^"]*)" value="([^"]*)"', page)
+    return [(name, html.unescape(value)) for name, value in pairs]
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ("tag=billing&tag=prod", {"both"}),
+        ("tag[]=billing&tag[]=prod", {"both"}),
+        ("state=failed&state=paused", {"billing", "off"}),
+        ("tag=prod&paused=false", {"both", "prod"}),
+        ("limit=9&limit=9&tag=&tag=billing", {"both", "billing"}),
+    ],
+)
+async def test_api_job_filters_combine(door, query, names):
+    assert {it["name"] for it in (await door.get(f"/api/v1/jobs?{query}"))["items"]} == names
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ("q=tag:billing+tag:prod", {"both"}),
+        ("tag=billing&q=tag:prod", {"both"}),
+        ("q=state:failed+state:paused", {"billing", "off"}),
+        ("q=tag:prod+paused:no", {"both", "prod"}),
+        ("q=paused:yes+state:failed", set()),
+        ("q=paused:maybe", set()),
+        ("q=paused:yes+paused:no", set()),
+    ],
+)
+async def test_page_job_filters_combine(visitor, query, names):
+    await visitor.sign_in()
+    page = await visitor.text(f"/jobs?{query}")
+    check_html(page)
+    assert listed(page) == names
+
+
+async def test_links_of_the_job_list_keep_all_filters(visitor):
+    await visitor.sign_in()
+    page = await visitor.text("/jobs?tag=billing&tag=prod&q=state:waiting")
+    assert 'value="tag:billing tag:prod state:waiting"' in page
+    assert 'href="/jobs?q=tag%3Abilling+tag%3Aprod"' in page  # the chip "All"
+    assert "/jobs?tag=billing&amp;tag=prod&amp;q=state%3Awaiting&amp;sort=next_run" in page
+    saved = await visitor.post("/views", listing="jobs", name="mine", query="tag=billing&tag=prod")
+    assert saved.headers["Location"] == "/jobs?tag=billing&tag=prod"
+
+
+@pytest.mark.parametrize("query", ["q=tag:billing+tag:prod", "tag=billing&tag=prod"])
+async def test_a_bulk_action_applies_to_the_listed_jobs_only(visitor, office, query):
+    await visitor.sign_in()
+    fields = hidden_fields(await visitor.text(f"/jobs?{query}"), "filter")
+    question = await (await visitor.post("/jobs/bulk/pause", fields, all="1")).text()
+    await visitor.post(
+        "/jobs/bulk/pause", hidden_fields(question, "filter"), all="1", confirmed="yes"
+    )
+    paused = await office.services.jobs.list(ADMIN, paused=True)
+    assert {it["name"] for it in paused["items"]} == {"both", "off"}
+
+
+async def test_run_states_add_up_across_pages(door):
+    path = "/api/v1/runs?state=failed&state=pending&trigger=manual&trigger=schedule&limit=1"
+    first = await door.get(path)
+    second = await door.get(f"{path}&cursor={first['next_cursor']}")
+    assert {it["job"] for it in first["items"] + second["items"]} == {"billing", "both"}
+    assert second["next_cursor"] is None
+
+
+async def test_the_run_list_shows_each_value_of_a_filter(visitor):
+    await visitor.sign_in()
+    page = await visitor.text("/runs?state=failed&state=pending")
+    check_html(page)
+    assert re.findall(r'<option value="(\w+)" selected', page) == ["failed", "pending"]
+    assert set(re.findall(r'href="/jobs/[^"]+"[^>]*>(both|billing|prod)<', page)) == {
+        "billing",
+        "both",
+    }
+
+
+async def test_too_many_combinations_are_rejected(door):
+    query = "&".join(f"node=n{number}" for number in range(65))
+    _, problem = await door.problem("GET", f"/api/v1/runs?{query}")
+    assert "65 combinations" in problem["detail"]
+
+
+async def test_node_states_add_up(door, visitor):
+    assert len((await door.get("/api/v1/nodes?state=up&state=down"))["items"]) == 2
+    await visitor.sign_in()
+    page = await visitor.text("/nodes?state=up&state=down&role=leader&role=follower")
+    check_html(page)
+    assert hidden_fields(page, "state")[:2] == [("state", "up"), ("state", "down")]
+
+
+async def test_other_parameters_take_one_value(door, visitor):
+    assert await door.wrong_fields("GET", "/api/v1/runs?job=prod&job=both") == ["job"]
+    await visitor.sign_in()
+    for path in ("/runs?job=a&job=b", "/audit?by=a&by=b", "/jobs/prod/run?node=n1&node=n2"):
+        assert "is given more than once" in await visitor.text(path, 422)
