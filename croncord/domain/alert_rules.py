@@ -64,9 +64,13 @@ def judge_run(
 
 
 def with_alert(
-    watch: Watch, scope: str, kind: JobKind, *, due: datetime, wanted: Sequence[JobKind]
+    watch: Watch, scope: str, kind: JobKind, *, due: datetime | None, wanted: Sequence[JobKind]
 ) -> Watch:
-    """Open an alert. An alert that was sent is not replaced by one that is not, or by `too_long`."""
+    """Open an alert. An alert that was sent is not replaced by one that is not, or by `too_long`.
+
+    With `due`, a step, rerun or backfill for an older due time does not end it.
+    """
+    dues = {} if due is None else {scope: max(due, watch.trouble_due.get(scope, due))}
     known = watch.trouble.get(scope)
     if known in wanted:
         is_kept = kind == "too_long" or kind not in wanted
@@ -75,7 +79,7 @@ def with_alert(
     return msgspec.structs.replace(
         watch,
         trouble=watch.trouble if is_kept else watch.trouble | {scope: kind},
-        trouble_due=watch.trouble_due | {scope: max(due, watch.trouble_due.get(scope, due))},
+        trouble_due=watch.trouble_due | dues,
     )
 
 
@@ -161,6 +165,6 @@ def _judge_success(
 
 def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:
     """Whether a success ends an alert about that due time."""
-    if due is None or due > at:  # opened below feature level 4, or before the clock was set back
+    if due is None or due > at:  # a later one: the clock was set back
         return is_current
     return run.nominal_time >= due or source_of(run) not in _MAY_BE_OLD

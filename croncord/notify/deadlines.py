@@ -3,7 +3,7 @@
 import logging
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from functools import partial
 from statistics import median
@@ -44,17 +44,20 @@ class Found(NamedTuple):
 
 
 class Deadlines:
-    """Checks all deadlines. Caches which jobs with a deadline are downstream of which job."""
+    """Checks all deadlines. Caches their instants, and which jobs with one are downstream of which."""
 
     def __init__(self) -> None:
         self.next_at: datetime | None = None
         """The earliest upcoming deadline that the last check saw."""
         self._definitions = 0
         self._downstream: dict[str, list[str]] = {}
+        self._instants: dict[tuple[str, str, datetime], datetime] = {}
+        self._instants_before = self._instants
 
     def check(self, state: ClusterState, now: datetime) -> Found:
         """Return what has to be reported now."""
         self.next_at = None
+        self._instants_before, self._instants = self._instants, {}
         active: defaultdict[str, list[Run]] = defaultdict(list)
         for run in state.open_runs.values():
             active[run.job_id].append(run)
@@ -66,7 +69,10 @@ class Deadlines:
                 continue
             runs = [run for run in active.get(job_id, ()) if has_deadline(state, run)]
             try:
-                found.of_runs.extend(_of_runs(state, job, runs, now))
+                if runs:
+                    found.of_runs.extend(
+                        _of_runs(state, job, runs, partial(self._instant, job), now)
+                    )
                 if state.level >= 4:
                     reported = state.watches.get(job_id, _NOTHING).deadlines
                     own = {run.nominal_time: run for run in runs if not reported.get(run.id)}
@@ -74,6 +80,14 @@ class Deadlines:
             except ScheduleError as error:  # a time zone that only other nodes know
                 log.debug("cannot check the deadline of %s: %s", job.name, error)
         return found
+
+    def _instant(self, job: Job, due: datetime) -> datetime:
+        """Return the deadline for a due time. It stays cached while each check uses it."""
+        key = job.spec.must_end_by, job.spec.timezone, due
+        at = self._instants.get(key)
+        if at is None:
+            at = self._instants[key] = self._instants_before.get(key) or deadline(*key)
+        return at
 
     def _causes(self, state: ClusterState, active: dict[str, list[Run]]) -> dict[str, Causes]:
         """Return, by job ID, the active upstream runs and the runs that ended without success."""
@@ -106,18 +120,18 @@ class Deadlines:
         self, state: ClusterState, job: Job, causes: Causes, now: datetime
     ) -> Iterator[MissedDeadline]:
         """Yield one alert for the job's newly missed deadlines, and dismiss those that need none."""
-        watch = state.watches.get(job.id, _NOTHING)
-        deadline_of = partial(deadline, job.spec.must_end_by, job.spec.timezone)
+        deadline_of = partial(self._instant, job)
         dues = sorted(causes)
         passed = bisect_right(dues, now, key=deadline_of)
         if passed < len(dues):
             upcoming = deadline_of(dues[passed])
             self.next_at = min(upcoming, self.next_at or upcoming)
+        if not passed:
+            return
+        watch = state.watches.get(job.id, _NOTHING)
         last = watch.last_deadline
         known = bisect_right(dues, last, key=deadline_of) if last and last <= now else 0
-        if passed <= known and not (
-            passed and watch.unmet and watch.unmet[0].due <= dues[passed - 1]
-        ):
+        if passed <= known and not (watch.unmet and watch.unmet[0].due <= dues[passed - 1]):
             return
         missed = {
             at: due
@@ -188,11 +202,17 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
     return f"The job has not run, because {step} {what}."
 
 
-def _of_runs(state: ClusterState, job: Job, runs: list[Run], now: datetime) -> Iterator[Deadline]:
+def _of_runs(
+    state: ClusterState,
+    job: Job,
+    runs: list[Run],
+    deadline_of: Callable[[datetime], datetime],
+    now: datetime,
+) -> Iterator[Deadline]:
     watch = state.watches.get(job.id, _NOTHING)
-    usual = _usual_seconds(state, job) if runs else 0.0
+    usual = _usual_seconds(state, job)
     for run in runs:
-        at = deadline(job.spec.must_end_by, job.spec.timezone, run.nominal_time)
+        at = deadline_of(run.nominal_time)
         if not is_news(run.id, at, watch, now):
             continue
         if now >= at:

@@ -163,8 +163,11 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
         late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
         scopes = {overlap_scope(job.spec.target, run.target) for run in late}
         scopes |= {it.scope for it in settled if it.due == missed.due}
+        # A skipped run never comes; the run that it gave way to ends the alert when it succeeds.
+        was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
+        due = None if was_skipped else missed.due
         for scope in sorted(scopes or {""}):
-            watch = with_alert(watch, scope, "too_long", due=missed.due, wanted=wanted)
+            watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
         if "too_long" in wanted:
             tell(state, job, _of_deadline(state, job, missed, at), at)
     keep_watch(state, job.id, before, watch)

@@ -68,6 +68,17 @@ def test_a_failure_that_is_not_fixed_causes_an_alert_at_the_deadline(failing, de
     assert cluster.state.watches[jobs[2].id].unmet == ()
 
 
+def test_a_late_workflow_recovers_although_the_next_run_was_skipped_for_it():
+    cluster, *jobs = workflow()
+    cluster.start(jobs[0])
+    cluster.wait(5)
+    cluster.record(jobs[0], "skipped", Reason.OVERLAP, trigger=Trigger.SCHEDULE)
+    cluster.wait(15)
+    for job in jobs:
+        cluster.complete(job)
+    assert cluster.timeline() == [(10, "too_long"), (15, "too_long"), (20, "recovery")]
+
+
 def test_a_failure_that_is_fixed_in_time_causes_no_deadline_alert():
     cluster, *jobs = workflow()
     cluster.start(jobs[0])

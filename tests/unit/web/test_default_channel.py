@@ -55,10 +55,10 @@ async def test_a_job_with_its_own_channel_ends_the_warning(visitor):
 
 async def test_the_job_page_names_the_channels_after_routing(visitor):
     service = visitor.office.services.notifications
-    job = await visitor.office.job(name="etl-load")
+    await visitor.office.job(name="etl-load")
 
     async def shown():
-        page = await visitor.text(f"/jobs/{job['id']}")
+        page = await visitor.text("/jobs/etl-load")
         return re.search(r"<dt>Notifications</dt>\s*<dd>(.*?)</dd>", page, re.DOTALL)[1]
 
     assert "no channel" in await shown()

@@ -1,0 +1,48 @@
+"""Alerts since feature level 4: dropped runs, and deadlines of jobs that have no run."""
+
+from scene import MINUTE, NOON, Scene, scene
+from scenes_of_notices import listened
+
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import Dependency
+from croncord.state.backfill_commands import Backfill
+from croncord.state.notify_commands import MissedDeadline, RaiseAlarms
+
+
+@scene
+def dropped_runs_cause_alerts() -> Scene:
+    """Manual runs alert each time, scheduled runs once, and an old backfill is no recovery."""
+    cluster = listened("chat")
+    job = cluster.job("a")
+    for key in "ab":
+        cluster.conclude(cluster.run(job, key), RunState.SKIPPED, Reason.OVERLAP)
+    for reason in (Reason.CALENDAR, Reason.OVERLAP, Reason.LOCK_HELD, Reason.LOCK_HELD):
+        cluster.tick(job, state=RunState.SKIPPED, reason=reason)
+    cluster.do(Backfill, job_id=job.id, backfill_id="old", ticks=(NOON - MINUTE,))
+    for run in cluster.state.runs_of_job(job.id):
+        cluster.finish(cluster.start(run))
+    cluster.finish(cluster.start(cluster.run(job, "c")))
+    return cluster
+
+
+@scene
+def a_deadline_passes_without_a_run() -> Scene:
+    """The upstream run hangs and then fails; each deadline alerts once."""
+    cluster = listened("chat")
+    first = cluster.job("a")
+    last = cluster.job("b", after=(Dependency(job="a"),), must_end_by="1m")
+    for key, fails in (("hangs", False), ("fails", True)):
+        run = cluster.start(cluster.run(first, key))
+        if fails:
+            cluster.finish(run, RunState.FAILED)
+        cluster.wait(60)
+        for run_id in ("unknown", run.id, run.id, ""):
+            missed = MissedDeadline(
+                job_id=last.id, due=run.nominal_time, at=cluster.now, run_id=run_id
+            )
+            cluster.do(RaiseAlarms, missed_deadlines=(missed,))
+        if not fails:
+            cluster.finish(run)
+            for step in cluster.state.runs_of_job(last.id):
+                cluster.finish(cluster.start(step))
+    return cluster
