@@ -291,3 +291,18 @@ async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_
     await expect(page.get_by_role("heading", level=1)).to_have_text("dropped")
     job = await office.services.jobs.get(ADMIN, "dropped")
     assert job["script"] == "#!/bin/sh\necho dropped\n"
+
+
+async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_schedule(desk_tab):
+    await desk_tab.go("/jobs/new")
+    await desk_tab.fill("Name", "dependent")
+    await desk_tab.fill("Script", "true\n")
+    await desk_tab.click("Advanced scheduling calendars, dependencies, locks, start and end dates")
+    await desk_tab.fill("Depends on", "etl-strat")
+    await desk_tab.see("This job runs both on its schedule and after its upstream jobs.")
+    await desk_tab.click("Save")
+    await desk_tab.see("Not saved yet: check the schedule")
+    await desk_tab.holds("Schedule", "@manual")
+    await desk_tab.click("Save")
+    await desk_tab.see("Saved as version 1.")
+    await desk_tab.see("Upstream job 'etl-strat' does not exist yet.")

@@ -1,4 +1,4 @@
-// The job form: preview while typing, a file into the text box, checks, and a draft in the browser.
+// The job form: live preview, script upload, validation, and a draft in the browser.
 
 import { asking, at } from "./ask.js";
 import { startLogView } from "./log-view.js";

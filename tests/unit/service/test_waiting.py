@@ -64,7 +64,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
     ("nodes", "text", "rule"),
     [
         ("none match", "no node of the cluster matches the job's target", "target"),
-        ("all drain", "no matching node was reachable, or the assigned node", "node silence"),
+        ("all drain", "n1, n2 are drained (see `croncord node undrain`)", "drain"),
         ("all full", "every matching node was at its run limit", "max_runs of the nodes"),
     ],
 )

@@ -1,0 +1,147 @@
+"""`job apply` checks the whole file first, and the job commands print warnings."""
+
+import json
+
+import pytest
+from sample_services import ADMIN
+
+from croncord.errors import Forbidden
+
+TYPO = "Upstream job 'etl-strat' does not exist yet."
+
+
+def job(name, *after, **fields):
+    return {"name": name, "script": f"echo {name}", "after": [{"job": it} for it in after]} | fields
+
+
+@pytest.fixture
+def apply(croncord, tmp_path):
+    def run(jobs, *options):
+        file = tmp_path / "jobs.json"
+        file.write_text(json.dumps({"jobs": jobs}))
+        return croncord("job", "apply", "-f", str(file), *options)
+
+    return run
+
+
+def names(node):
+    return sorted(it.name for it in node.state.jobs.values())
+
+
+@pytest.mark.parametrize("options", [(), ("--dry-run",)])
+def test_nothing_is_saved_if_any_job_is_refused(apply, node, options):
+    jobs = [job("good"), job("bad", secrets=["TOKEN"]), job("a", "b"), job("b", "a")]
+    status, _, err = apply(jobs, *options)
+    assert (status, names(node)) == (1, [])
+    assert "rejected: bad: secrets: no secret is named 'TOKEN'" in err
+    assert "would create a dependency cycle" in err
+    assert "changed, because of 2 rejected changes." in err
+    good, bad, *_ = json.loads(apply(jobs, "--json", *options)[1])
+    assert (good["done"], good["error"], bad["done"]) == (False, None, False)
+    assert "TOKEN" in bad["error"]
+
+
+def test_the_order_of_jobs_in_the_file_does_not_matter(apply, node):
+    assert apply([job("c", "b"), job("b", "a"), job("a")])[::2] == (0, "")
+    assert apply([job("a", "b"), job("b", "c"), job("c")])[::2] == (0, "")
+    assert apply([job("z")], "--prune", "--yes")[0] == 0
+    assert names(node) == ["z"]
+
+
+def test_a_limited_token_is_checked_against_its_grants(apply, node):
+    grants = [{"role": "operator", "tags": ["a"]}]
+    made = node.do(node.office.services.people.create_token(ADMIN, {"name": "t", "grants": grants}))
+    ours = [job("second", "first", tags=["a"]), job("first", tags=["a"])]
+    assert apply([*ours, job("other", tags=["b"])], "--token", made["token"])[0] == 4
+    assert names(node) == []
+    assert apply(ours, "--token", made["token"])[0] == 0
+
+
+def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
+    token = node.do(node.office.add_token("viewer"))
+    status, _, err = apply([job("a")], "--dry-run", "--token", token)
+    assert status == 0
+    assert "permissions, secrets and channels were not checked" in err
+
+
+@pytest.mark.parametrize(
+    ("error", "report"),
+    [
+        (Forbidden("the token was revoked"), "Applied: a\nNot applied: b, c\n"),
+        (KeyError("a bug"), "Applied: a\nMay or may not have been applied: b\nNot applied: c\n"),
+    ],
+)
+def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error, report):
+    real = node.office.services.jobs.replace
+
+    async def failing(caller, ref, fields, *, if_match=None):
+        if ref == "b":
+            raise error
+        return await real(caller, ref, fields, if_match=if_match)
+
+    monkeypatch.setattr(node.office.services.jobs, "replace", failing)
+    status, out, err = apply([job("a"), job("b"), job("c")], "--json")
+    assert status != 0
+    assert report in err
+    assert [it["done"] for it in json.loads(out)] == [True, False, False]
+
+
+def test_apply_prints_warnings_also_for_unchanged_jobs(apply):
+    jobs = [job("load", "etl-strat")]
+    for options in (["--dry-run"], [], []):
+        assert apply(jobs, *options)[::2] == (0, f"warning: load: {TYPO}\n")
+    assert json.loads(apply(jobs, "--json")[1])[0]["warnings"] == [TYPO]
+
+
+def test_a_likely_rename_gets_a_warning(apply):
+    apply([job("old name"), job("other")])
+    renamed = [job("new", script="echo old name"), job("unrelated")]
+    (warning,) = apply(renamed, "--dry-run")[2].splitlines()
+    assert "'old name' stays as it is" in warning
+    assert "`croncord job edit 'old name' --name new`" in warning
+    assert "does not inherit its run history" in apply(renamed, "--dry-run", "--prune")[2]
+
+
+def test_job_commands_print_warnings(croncord, tmp_path):
+    script = tmp_path / "load.sh"
+    script.write_text("true\n")
+    created = croncord("job", "create", "load", "--after", "etl-strat", "--script", str(script))
+    assert created == (0, "Created load. It runs after etl-strat succeeds.\n", f"warning: {TYPO}\n")
+    for command in (("edit", "load", "--owner", "ops"), ("why", "load"), ("show", "load")):
+        assert TYPO in croncord("job", *command)[2]
+        shown = croncord("job", *command, "--json")[1]
+        assert json.loads(shown)["warnings"] == [TYPO]
+    (tmp_path / "load.json").write_text(shown)
+    assert croncord("job", "apply", "-f", str(tmp_path / "load.json"))[1] == "1 unchanged.\n"
+
+
+def test_show_names_the_upstream_jobs_also_after_a_rename(croncord, apply):
+    after = [{"job": "a"}, {"job": "b", "on": "failure"}]
+    apply([job("a"), job("b", "a"), job("join", after_mode="all") | {"after": after}])
+    assert croncord("job", "edit", "a", "--name", "start")[0] == 0
+    out = croncord("job", "show", "join")[1]
+    assert out.startswith("join runs after start succeeds and b fails.\n")
+    assert "{" not in out
+
+
+def test_run_rejects_a_key_that_was_used_with_other_parameters(croncord, node):
+    node.do(node.office.job("deploy", parameters=[{"name": "STAGE"}]))
+    run = ("job", "run", "deploy", "--idempotency-key", "77-1", "--param")
+    assert croncord(*run, "STAGE=test") == croncord(*run, "STAGE=test")
+    status, _, err = croncord(*run, "STAGE=prod")
+    assert (status, len(node.state.open_runs)) == (2, 1)
+    assert "was already used for a different request" in err
+
+
+def test_dry_runs_of_importers_report_what_the_cluster_would_refuse(croncord, node, tmp_path):
+    grants = [{"role": "operator", "tags": ["a"]}]
+    made = node.do(node.office.services.people.create_token(ADMIN, {"name": "t", "grants": grants}))
+    dkron = {"name": "a", "schedule": "@daily", "executor": "shell"}
+    (tmp_path / "dkron").write_text(json.dumps([dkron | {"executor_config": {"command": "true"}}]))
+    (tmp_path / "crontab").write_text("5 4 * * * true\n")
+    for *command, file in (("import", "dkron", "dkron"), ("crontab", "import", "crontab")):
+        arguments = (*command, str(tmp_path / file), "--dry-run")
+        assert croncord(*arguments)[0] == 0
+        status, out, _ = croncord(*arguments, "--token", made["token"])
+        assert status == 1
+        assert "requires the operator role" in out

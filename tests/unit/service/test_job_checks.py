@@ -1,0 +1,158 @@
+"""Dry runs and validation refuse exactly what saving refuses, and change nothing."""
+
+import json
+
+import pytest
+from sample_services import ADMIN, VIEWER
+
+from croncord.domain.credentials import Grant
+from croncord.domain.dependency_order import upstream_first
+from croncord.errors import Conflict, CronCordError, Invalid
+from croncord.ports import AuditFilter
+from croncord.service import Caller
+from croncord.service.imports import ImportWish
+from croncord.service.job_check import JobChanges
+from croncord.state.commands import DrainNode
+from croncord.state.state import ClusterState
+
+TEAM = Caller("user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",)),))
+
+
+def job(name, *after, **fields):
+    return {"name": name, "script": "true\n", "after": [{"job": it} for it in after], **fields}
+
+
+async def check(office, *save, caller=ADMIN, **changes):
+    before = office.replica.state.digest()
+    report = await office.services.jobs.checks.changes(caller, JobChanges(save=save, **changes))
+    assert office.replica.state.digest() == before
+    return report.items
+
+
+@pytest.mark.parametrize(
+    ("caller", "fields", "message"),
+    [
+        (ADMIN, job("x", secrets=["NONE"]), "no secret is named 'NONE'"),
+        (ADMIN, job("x", secrets=["OF_B"]), "OF_B is only for jobs with the tags b"),
+        (TEAM, job("x", secrets=["OF_B"], tags=["a"]), "no secret is named 'OF_B'"),
+        (ADMIN, job("x", calendars=["none"]), "no calendar is named"),
+        (ADMIN, job("x", notify={"channels": ["none"]}), "no channel is named"),
+        (ADMIN, job("x", "waiting"), "cycle: x after waiting after x"),
+        (ADMIN, job("x\u200by"), "invisible"),
+        (ADMIN, job("0123456789abcdef"), "must not look like a job ID"),
+        (ADMIN, job("x", parameters=[{"name": "A", "pattern": "a", "default": "b"}]), "pattern"),
+        (TEAM, job("x", tags=["b"]), "requires the operator role"),
+        (TEAM, job("x", "waiting", tags=["a"]), "does not exist, or you cannot access it"),
+        (TEAM, job("waiting", tags=["a"]), "already exists"),
+    ],
+)
+async def test_all_checks_agree_with_saving(office, caller, fields, message):
+    await office.services.secrets.put(ADMIN, "OF_B", {"value": "a value", "tags": ["b"]})
+    await office.job(**job("waiting", "x", tags=["b"]))
+    (checked,) = await check(office, fields, caller=caller)
+    report = await office.services.jobs.validate(caller, fields)
+    wish = ImportWish(text=json.dumps({"jobs": [fields]}), kind="json", dry_run=True)
+    (imported,) = (await office.services.imports.take(caller, wish)).items
+    with pytest.raises(CronCordError, match=message) as refused:
+        await office.services.jobs.replace(caller, fields["name"], fields)
+    assert (checked.error, checked.status) == (refused.value.message, refused.value.status)
+    assert imported.refused == refused.value.message
+    assert message in str(report["errors"])
+    assert not report["valid"]
+
+
+async def test_a_feature_of_a_later_cluster_feature_level_is_refused(office):
+    office.replica.state.level = 1
+    (checked,) = await check(office, job("x", parameters=[{"name": "A"}]))
+    assert checked.status == 409
+    assert "This feature needs" in checked.error
+
+
+async def test_changes_are_checked_on_top_of_each_other(office):
+    await office.job("old")
+    items = await check(office, job("a", "b"), job("b", "a"), job("c", "old"), delete=("old",))
+    assert [item.error for item in items] == [
+        None,
+        "after: would create a dependency cycle: b after a after b",
+        None,
+        "c depends on 'old'; edit or delete the downstream jobs first",
+    ]
+    assert items[0].warnings == ["Upstream job 'b' does not exist yet."]
+
+
+async def test_warnings_consider_the_other_jobs_of_the_file(office):
+    await office.job("nightly", schedule="@daily")
+    *others, apart, both = await check(
+        office,
+        job("join", "left", "right", after_mode="all"),
+        job("left", "nightly"),
+        job("right", "nightly"),
+        job("hourly", schedule="@hourly"),
+        job("apart", "left", "hourly", after_mode="all"),
+        job("both", "left", schedule="@daily"),
+    )
+    assert not any(item.warnings or item.error for item in others)
+    assert "would never start" in "".join(apart.warnings)
+    assert "both on its schedule and after its upstream jobs" in "".join(both.warnings)
+
+
+async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(office):
+    await office.services.secrets.put(ADMIN, "REAL", {"value": "a value"})
+    real, missing, calendar = await check(
+        office,
+        job("a", secrets=["REAL"]),
+        job("a", secrets=["FAKE"]),
+        job("b", calendars=["none"]),
+        caller=VIEWER,
+    )
+    assert repr(real).replace("REAL", "FAKE") == repr(missing)
+    assert (real.error, calendar.status) == (None, 422)
+
+
+@pytest.mark.parametrize("exists", [False, True], ids=["create", "update"])
+async def test_checking_a_chain_looks_up_each_job_a_fixed_number_of_times(
+    office, monkeypatch, exists
+):
+    chain = [job("j0"), job("j1", "j0")]
+    chain += [job(f"j{n}", f"j{n - 1}", f"j{n - 2}", after_mode="all") for n in range(2, 200)]
+    for fields in chain if exists else ():
+        await office.job(**fields)
+    lookups, job_named = [], ClusterState.job_named
+    monkeypatch.setattr(
+        ClusterState, "job_named", lambda self, name: lookups.append(1) or job_named(self, name)
+    )
+    assert not any(item.error or item.warnings for item in await check(office, *chain))
+    assert len(lookups) < 30 * len(chain)
+
+
+def test_upstream_jobs_come_first_and_cycles_end():
+    after = {"c": ["b"], "b": ["a"], "x": ["y"], "y": ["x"]}
+    assert upstream_first("dcx", lambda name: after.get(name, ())) == [*"dabcyx"]
+
+
+async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
+    ours = await office.job("ours", tags=["a"])
+    await office.job(**job("theirs", "ours", tags=["b"]))
+    await office.job(**job("report", "theirs", tags=["a"]))
+    jobs, state = office.services.jobs, office.replica.state
+    with pytest.raises(Invalid, match="new after report after a job that you cannot access after"):
+        await jobs.patch(TEAM, "ours", {"name": "new", "after": [{"job": "report"}]})
+    state.level = 3
+    report = await jobs.validate(TEAM, ours | {"name": "new"})
+    with pytest.raises(Conflict, match="a job that you cannot access depends on 'ours'"):
+        await jobs.patch(TEAM, "ours", {"name": "new"})
+    assert not report["valid"]
+    assert "theirs" not in str(report)
+    state.level = 4
+    assert (await jobs.validate(TEAM, ours | {"name": "new"}))["valid"]
+    assert "theirs" not in str(await jobs.patch(TEAM, "ours", {"name": "new"}))
+    assert state.job_named("theirs").spec.after[0].job == "new"
+    assert "theirs" not in str([it async for it in office.services.audit.all(TEAM, AuditFilter())])
+    assert await jobs.checks.warnings(TEAM, "report") == []
+
+
+async def test_a_run_that_waits_for_a_drained_node_says_so(office):
+    await office.job(target={"nodes": ["n2"]})
+    await office.do(DrainNode(at=office.clock.now(), name="n2", draining=True))
+    run = await office.services.runs.get(ADMIN, (await office.run())["id"])
+    assert "is waiting: n2 is drained (see `croncord node undrain`)" in run["waits_for"]
