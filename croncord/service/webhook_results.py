@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from croncord.domain.lifecycle import RunState
 from croncord.domain.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
@@ -79,7 +80,7 @@ def webhook_result(
         _node_result(group.run),
         run=run_id,
         job=group.run.job,
-        state=workflow.state if workflow else group.state,
+        state=workflow.state if workflow else _state(group),
         ended=workflow.state != "running" if workflow else not group.is_open,
         summary=workflow.text if workflow else _summary(state, group),
         runs=[_node_result(run) for run in sorted(group.runs, key=lambda run: run.shard_index)],
@@ -99,13 +100,19 @@ def _node_result(run: Run) -> NodeResult:
     )
 
 
+def _state(group: GroupOutcome) -> str:
+    """Return the worst state, but not a success while the record of a node is missing."""
+    lacks_records = group.state is RunState.SUCCEEDED and not group.succeeded
+    return "incomplete" if lacks_records else group.state
+
+
 def _summary(state: ClusterState, group: GroupOutcome) -> str:
     """Explain the result without the run's `detail`, which can name other jobs."""
     run = group.run
     job = state.jobs[run.job_id]
     if run.awaits_approval:
         return "waiting for approval"
-    if run.is_open or run.reason not in REASONS:
+    if run.is_open or run.reason is None:
         return group.text
     return f"{group.text}: {REASONS[run.reason](job.spec)}"
 

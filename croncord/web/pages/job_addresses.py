@@ -69,7 +69,7 @@ class JobAddressesPage:
         context = {
             "job": await self._frame.services.jobs.get(caller, ref),
             "addresses": await self._addresses.list(caller, ref),
-            "typed": typed or {"respect_pauses": can_respect_pauses},
+            "typed": typed or {"respect_pauses": "true" if can_respect_pauses else ""},
             "error": error,
             "errors": errors,
             "made": made,
