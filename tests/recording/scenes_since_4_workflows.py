@@ -1,0 +1,96 @@
+"""Workflows since feature level 4: joins over all nodes, inherited values, reruns and renames."""
+
+import msgspec
+from scene import Scene, scene
+
+from croncord.domain.credentials import JobAddress
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import Dependency, Parameter, Target
+from croncord.domain.run import GivenSecret, Run
+from croncord.state.access_commands import PutJobAddress
+from croncord.state.backfill_commands import Backfill, CancelBackfill
+from croncord.state.commands import PauseCluster, PauseJob, PutJob
+from croncord.state.flow_commands import ContinueFlow
+
+EVERY_NODE = Target(every_node=True)
+
+
+def _after(*names: str) -> tuple[Dependency, ...]:
+    return tuple(Dependency(job=name) for name in names)
+
+
+def _end(cluster: Scene, name: str, state: RunState = RunState.SUCCEEDED) -> Run:
+    run = cluster.state.runs_of_job(f"id-{name}")[0]
+    cluster.wait(1)
+    return cluster.finish(cluster.start(run, run.target or "n2"), state)
+
+
+@scene
+def a_join_waits_for_every_lane_and_follows_a_rerun() -> Scene:
+    """A failure for one node is not hidden by a success for another."""
+    cluster = Scene()
+    first = cluster.job("collect", target=EVERY_NODE)
+    cluster.job("pack", after=_after("collect"), target=EVERY_NODE)
+    cluster.job("load", after=_after("pack"))
+    cluster.job("join", after=_after("load"), after_mode="all")
+    cluster.run(first)
+    packs = []
+    for state in (RunState.FAILED, RunState.SUCCEEDED, RunState.SUCCEEDED):
+        _end(cluster, "collect")
+        packs.append(_end(cluster, "pack"))
+        _end(cluster, "load", state)
+    pack = packs[0]
+    same = ("job_id", "flow", "nominal_time", "target", "upstream", "inherited")
+    fields = {name: getattr(pack, name) for name in same}
+    cluster.do(ContinueFlow, failed_run=pack.id, rerun_id="rerun", **fields)
+    for name in ("pack", "load", "join"):
+        _end(cluster, name)
+    return cluster
+
+
+@scene
+def steps_inherit_given_values_and_wait_for_approval() -> Scene:
+    """A secret reaches only a job with the same tags. Dependents follow a rename."""
+    cluster = Scene()
+    declared = (Parameter(name="DRY", kind="boolean"), Parameter(name="KEY", kind="secret"))
+    first = cluster.job("a", parameters=declared)
+    cluster.job("b", after=_after("a"), parameters=declared, tags=("other",))
+    approval = {"approver": "operator", "approve_in_workflow": True}
+    cluster.job("c", after=_after("a"), parameters=declared, **approval)
+    key = GivenSecret(name="KEY", sealed=b"sealed")
+    cluster.run(first, environment={"DRY": "true"}, secrets=(key,))
+    renamed = msgspec.structs.replace(first.spec, name="renamed")
+    cluster.do(PutJob, job_id=first.id, spec=renamed, next_due=first.next_due)
+    _end(cluster, "a")
+    return cluster
+
+
+@scene
+def the_steps_of_a_backfill_belong_to_it() -> Scene:
+    """They ignore a cluster pause, and are canceled with the backfill."""
+    cluster = Scene()
+    first = cluster.job("a")
+    cluster.job("b", after=_after("a"))
+    backfill = {"job_id": first.id, "backfill_id": "b1"}
+    cluster.do(Backfill, **backfill, ticks=(cluster.now,), max_parallel=1, fire_dependents=True)
+    cluster.do(PauseCluster, paused=True)
+    _end(cluster, "a")
+    cluster.do(CancelBackfill, **backfill)
+    return cluster
+
+
+@scene
+def requests_are_refused_for_a_reused_key_or_a_pause() -> Scene:
+    """The pause stops only a webhook that respects pauses."""
+    cluster = Scene()
+    job = cluster.job("a")
+    for key, digest in (("first", "x"), ("same", "x"), ("other", "y")):
+        cluster.run(job, key, idempotency_key="k", request_digest=digest)
+    created = {"created_at": cluster.now, "created_by": "user:ada"}
+    webhook = JobAddress(id="w", name="ci", sha256="0", respect_pauses=True, **created)
+    cluster.do(PutJobAddress, job_id=job.id, made=webhook)
+    run = cluster.run(job, "allowed", address_id="w")
+    cluster.conclude(run, RunState.SKIPPED, Reason.OUTSIDE_DATES)
+    cluster.do(PauseJob, job_id=job.id, paused=True)
+    cluster.run(job, "paused", address_id="w")
+    return cluster

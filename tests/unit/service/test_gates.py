@@ -1,0 +1,308 @@
+"""Walks every cell of the manual's table of triggers and gates: each is tried through the services."""
+
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from builders import NOON
+from planned_office import planned_office
+from sample_services import ADMIN
+
+from croncord.domain.gates import Source, source_of
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.errors import Conflict
+from croncord.state.commands import ConcludeRuns, Conclusion
+
+MANUAL = Path(__file__).parents[3] / "docs" / "concurrency.md"
+DUE = NOON + timedelta(minutes=10)
+DAILY = f"{DUE.minute} {DUE.hour} * * *"
+
+
+def read_table():
+    section = MANUAL.read_text().partition("## Triggers and gates")[2].partition("\n## ")[0]
+    lines = [line for line in section.splitlines() if line.startswith("|")]
+    head, _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
+    return {row[0]: dict(zip(head[1:], row[1:], strict=True)) for row in rows}
+
+
+TABLE = read_table()
+
+
+class Trial:
+    """The job `job`, and one way to trigger it. `prepare` comes before the gate closes, `fire` after."""
+
+    source = Source.MANUAL
+    fields = {}  # noqa: RUF012
+
+    def __init__(self, office):
+        self.office, self.services = office, office.services
+
+    async def prepare(self):
+        pass
+
+    async def fire(self):
+        await self.office.run("job")
+
+    async def wait_until(self, moment):
+        await self.office.clock.advance((moment - self.office.clock.now()).total_seconds())
+
+
+class Schedule(Trial):
+    source, fields = Source.SCHEDULE, {"schedule": DAILY}
+
+    async def fire(self):
+        await self.wait_until(DUE)
+
+
+class CatchUp(Schedule):
+    source = Source.CATCH_UP
+
+    async def fire(self):
+        await self.wait_until(DUE + timedelta(minutes=1))
+
+
+class EveryNode(Schedule):
+    source = Source.EVERY_NODE
+    fields = {"schedule": DAILY, "target": {"every_node": True, "nodes": ["n2"]}}  # noqa: RUF012
+
+
+class ManualWithInputs(Trial):
+    async def fire(self):
+        await self.office.run("job", environment={"CUSTOMER": "7"})
+
+
+class Delayed(Trial):
+    source = Source.DELAYED
+
+    async def prepare(self):
+        self.run_id = (await self.office.run("job", at=DUE.isoformat()))["id"]
+
+    async def fire(self):
+        await self.wait_until(DUE)
+
+
+class Webhook(Trial):
+    source, options, environment = Source.WEBHOOK, {}, {}
+
+    async def fire(self):
+        await self.office.add_user("ada", "admin")
+        webhooks = self.services.addresses
+        made = await webhooks.create(ADMIN, "job", {"name": "ci", **self.options}, "")
+        webhook = await webhooks.webhook(*made["url"].split("/")[-2:], "127.0.0.1")
+        inputs = {"parameters": {}, "files": {}, "idempotency_key": ""}
+        await webhooks.start(webhook, "127.0.0.1", environment=self.environment, **inputs)
+
+
+class WebhookWithInputs(Webhook):
+    fields, environment = {"environment": {"STAGE": "test"}}, {"STAGE": "prod"}
+
+
+class PausableWebhook(Webhook):
+    source, options = Source.PAUSABLE_WEBHOOK, {"respect_pauses": True}
+
+
+class Dependency(Trial):
+    source, fields = Source.DEPENDENCY, {"after": [{"job": "upstream"}]}
+
+    async def fire(self):
+        await self.office.start("upstream")
+        await self.office.end("upstream")
+
+
+class Backfill(Trial):
+    source, fields, first = Source.BACKFILL, {"schedule": DAILY}, "job"
+
+    async def fire(self):
+        period = {"since": NOON - timedelta(days=1), "until": NOON}
+        await self.services.backfills.start(ADMIN, self.first, **period, fire_dependents=True)
+
+
+class BackfillStep(Backfill):
+    source, fields, first = Source.BACKFILL_STEP, Dependency.fields, "upstream"
+
+    async def fire(self):
+        await self.services.jobs.patch(ADMIN, "upstream", {"schedule": DAILY})
+        await super().fire()
+        await self.office.schedule()
+        await self.office.end("upstream")
+
+
+class Rerun(Trial):
+    source, ended = Source.RERUN, "succeeded"
+
+    async def prepare(self):
+        self.earlier = await self.office.start("job")
+        await self.office.end("job", self.ended)
+
+    async def fire(self):
+        await self.services.flows.rerun(ADMIN, self.earlier)
+
+
+class Resume(Rerun):
+    ended = "failed"
+
+    async def fire(self):
+        await self.services.flows.go_on(ADMIN, self.earlier)
+
+
+TRIGGERS = {
+    "Schedule": Schedule,
+    "Catch-up": CatchUp,
+    "Every node, scheduled": EveryNode,
+    "Manual": Trial,
+    "Manual with inputs": ManualWithInputs,
+    "Delayed": Delayed,
+    "Webhook": Webhook,
+    "Webhook with inputs": WebhookWithInputs,
+    "Webhook with `respect_pauses`": PausableWebhook,
+    "Dependency": Dependency,
+    "Backfill": Backfill,
+    "Dependency in a backfill": BackfillStep,
+    "Rerun": Rerun,
+    "Resume": Resume,
+}
+
+
+async def trigger(office, kind, close_gate=None, *, early=None, **fields):
+    """Return the run that the trigger created, None if it created none, or "refused"."""
+    trial = kind(office)
+    await office.job("upstream")
+    await office.job("job", **kind.fields, **fields)
+    if early and kind is Delayed:  # these settings count at the time of the request
+        await office.services.jobs.patch(ADMIN, "job", early)
+    await trial.prepare()
+    await office.wait(1)
+    if early:
+        await office.services.jobs.patch(ADMIN, "job", early)
+    if close_gate:
+        await close_gate(office)
+    await office.wait(1)
+    known = {run.id for run in office.runs("job") if not run.is_later}
+    try:
+        await trial.fire()
+    except Conflict:
+        return "refused"
+    await office.schedule()
+    created = [run for run in office.runs("job") if run.id not in known]
+    assert len(created) <= 1
+    if created and created[0].is_open:
+        assert source_of(created[0]) is kind.source
+    return next(iter(created), None)
+
+
+def fate(run, reason):
+    if run is None or run == "refused":
+        return run or "not due"
+    if run.state is RunState.SKIPPED:
+        assert run.reason is reason
+        return "skipped"
+    return {RunState.RUNNING: "starts", RunState.PENDING: "waits"}[run.state]
+
+
+async def job_paused(office, kind):
+    run = await trigger(office, kind, lambda it: it.services.jobs.pause(ADMIN, "job"))
+    return fate(run, Reason.PAUSED)
+
+
+async def cluster_paused(office, kind):
+    run = await trigger(office, kind, lambda it: it.services.cluster.pause(ADMIN))
+    return fate(run, Reason.CLUSTER_PAUSED)
+
+
+async def calendar(office, kind):
+    await office.services.calendars.put(ADMIN, "freeze", {"dates": ["2020-01-01/2035-12-31"]})
+    run = await trigger(office, kind, calendars=["freeze"])
+    result = fate(run, Reason.CALENDAR)
+    assert result != "skipped" or "freeze" in run.detail
+    return result
+
+
+async def after_end(office, kind):
+    run = await trigger(office, kind, early={"end_at": NOON.isoformat()})
+    return fate(run, Reason.OUTSIDE_DATES)
+
+
+async def waits_and_then_starts(office, run, blocker, reason):
+    result = fate(run, reason)
+    if result == "waits":
+        await office.end(blocker)
+        assert office.state.open_runs[run.id].state is RunState.RUNNING
+    return result
+
+
+async def overlap(office, kind):
+    run = await trigger(office, kind, lambda it: it.start("job"))
+    return await waits_and_then_starts(office, run, "job", Reason.OVERLAP)
+
+
+async def hold_lock(office):
+    await office.job("holder", locks=["db"])
+    await office.start("holder")
+
+
+async def lock_held(office, kind):
+    run = await trigger(office, kind, hold_lock, locks=["db"])
+    return await waits_and_then_starts(office, run, "holder", Reason.LOCK_HELD)
+
+
+async def approval(office, kind):
+    run = await trigger(office, kind, early={"approver": "operator"})
+    if run == "refused" or run.awaits_approval:
+        return run if run == "refused" else "required"
+    async with planned_office() as other:
+        settings = {"approver": "operator", "approve_in_workflow": True}
+        return "optional" if (await trigger(other, kind, early=settings)).awaits_approval else "no"
+
+
+async def deadline(office, kind):
+    async def report_earlier_runs(it):
+        await it.clock.advance(30)
+        await it.raise_alarms()
+
+    await trigger(office, kind, report_earlier_runs, must_end_by="5s")
+    before = len(office.notifications("job")) if kind in (Rerun, Resume) else 0
+    await office.wait(30)
+    await office.raise_alarms()
+    return "yes" if any(it.must_end_by for it in office.notifications("job")[before:]) else "no"
+
+
+async def alert_if_dropped(office, kind):
+    """Drop a run that waits for a lock: first for a passing cause, then for a lasting one."""
+    async with planned_office() as other:
+        for place, reason, answer in (
+            (office, Reason.QUEUE_FULL, "always"),
+            (other, Reason.LOCK_HELD, "if persistent"),
+        ):
+            run = await trigger(place, kind, hold_lock, locks=["db"])
+            dropped = Conclusion(run_id=run.id, attempt=1, state=RunState.SKIPPED, reason=reason)
+            now, term = place.clock.now(), place.state.term
+            await place.do(ConcludeRuns(at=now, term=term, conclusions=(dropped,)))
+            if any(it.run_id == run.id for it in place.notifications("job")):
+                return answer
+    return "never"
+
+
+GATES = {
+    "Job paused": job_paused,
+    "Cluster paused": cluster_paused,
+    "Calendar blocks": calendar,
+    "After `end_at`": after_end,
+    "Overlap": overlap,
+    "Lock held": lock_held,
+    "Approval": approval,
+    "Deadline": deadline,
+    "Alert if dropped": alert_if_dropped,
+}
+
+
+def test_the_manual_lists_every_trigger_and_gate():
+    assert list(TABLE) == list(TRIGGERS)
+    assert {kind.source for kind in TRIGGERS.values()} == set(Source)
+    assert all(list(row) == list(GATES) for row in TABLE.values())
+
+
+@pytest.mark.parametrize("gate", GATES)
+@pytest.mark.parametrize("row", TRIGGERS)
+async def test_each_cell_of_the_table_is_true(row, gate):
+    async with planned_office() as office:
+        assert await GATES[gate](office, TRIGGERS[row]) == TABLE[row][gate]

@@ -1,0 +1,338 @@
+"""A workflow run succeeds only if its work was done, and every step gets the inputs of that run."""
+
+from datetime import timedelta
+
+import pytest
+from builders import NOON
+from planned_office import planned_office
+from sample_services import ADMIN, OPERATOR
+
+from croncord.domain.credentials import Grant
+from croncord.domain.lifecycle import Reason
+from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.service import Caller
+from croncord.service.given_files import GivenFile
+from croncord.state import joins, starting
+
+EVERY_NODE = {"every_node": True}
+DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]
+
+
+@pytest.fixture
+async def office():
+    async with planned_office() as office:
+        yield office
+
+
+def after(*names, on="success"):
+    return [{"job": name, "on": on} for name in names]
+
+
+async def diamond(office, **branch):
+    await office.job("start")
+    for name in ("left", "right"):
+        await office.job(name, after=after("start"), **branch)
+    await office.job("join", after=after("left", "right"), after_mode="all")
+
+
+def states(office, name):
+    return [f"{run.state} {run.reason or ''}".strip() for run in office.runs(name)]
+
+
+async def backfill_a_week(office, **downstream):
+    await office.job("extract", schedule="0 2 * * *")
+    await office.job("load", after=after("extract"), **downstream)
+    period = {"since": NOON - timedelta(days=7), "until": NOON}
+    backfill = await office.services.backfills.start(
+        ADMIN, "extract", **period, fire_dependents=True
+    )
+    await office.schedule()
+    days = [(await office.end("extract")).nominal_time for _ in range(7)]
+    return backfill["id"], days
+
+
+# Queues
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue_one", "replace"])
+async def test_a_backfill_reaches_a_slow_downstream_job_for_every_day(office, overlap):
+    _, days = await backfill_a_week(office, overlap=overlap)
+    assert all(run.kill is None for run in office.runs("load"))
+    assert [run.nominal_time for run in await office.end_all()] == days
+    assert states(office, "load") == ["succeeded"] * 7
+
+
+async def test_canceling_a_backfill_cancels_its_queued_steps(office):
+    backfill_id, _ = await backfill_a_week(office)
+    other = await office.start("load", environment={"A": "1"})
+    (listed,) = await office.services.backfills.list(ADMIN, "extract")
+    assert (listed["job"], listed["waiting"], listed["running"]) == ("extract", 6, 1)
+    await office.services.backfills.cancel(ADMIN, "extract", backfill_id)
+    assert states(office, "load") == ["running", *["killed requested"] * 6, "pending"]
+    assert office.runs("load")[-1].id == other
+
+
+async def test_branches_that_share_a_lock_run_in_turn_and_the_join_follows(office):
+    await diamond(office, locks=["warehouse"])
+    run = await office.start("start")
+    await office.end("start")
+    assert len(office.running()) == 1
+    assert len(await office.end_all()) == 3
+    assert await office.outcome(run) == ("succeeded", "4 of 4 steps succeeded")
+
+
+async def test_jobs_with_the_same_lock_and_schedule_both_run_every_time(office):
+    for name in ("vacuum", "dump"):
+        await office.job(name, schedule="*/5 * * * *", locks=["db"])
+    for _ in range(4):
+        await office.wait(300)
+        assert len(office.running()) == 1
+        await office.end_all()
+    assert states(office, "vacuum") == states(office, "dump") == ["succeeded"] * 4
+
+
+async def test_an_every_node_job_with_a_lock_visits_one_node_after_another(office):
+    await office.job("roll", target=EVERY_NODE, locks=["one"], schedule="5 12 * * *")
+    await office.wait(300)
+    assert len(office.running()) == 1
+    assert sorted(run.node for run in await office.end_all()) == ["n1", "n2", "n3"]
+
+
+async def test_a_full_queue_refuses_requests_and_reports_a_dropped_step(office, monkeypatch):
+    monkeypatch.setattr(starting, "QUEUE_MAX", 2)
+    await office.job("first")
+    await office.job("second", after=after("first"))
+    for number in "12":
+        await office.start("second", environment={"N": number})
+    with pytest.raises(Conflict, match="queued or running runs"):
+        await office.start("second", environment={"N": "3"})
+    run = await office.start("first")
+    await office.end("first")
+    assert states(office, "second")[-1] == "skipped queue_full"
+    assert [it.reason for it in office.notifications("second")] == ["queue_full"]
+    assert (await office.outcome(run))[0] == "incomplete"
+
+
+# Status
+
+
+async def test_a_workflow_whose_join_cannot_start_is_incomplete(office):
+    await diamond(office)
+    run = await office.start("left")
+    await office.end("left")
+    assert await office.outcome(run) == ("incomplete", "1 of 2 steps succeeded")
+    assert (await office.services.flows.get(ADMIN, run))["state"] == "failed"
+
+
+async def test_a_workflow_whose_first_run_was_rejected_is_incomplete(office):
+    await diamond(office)
+    await office.services.jobs.patch(ADMIN, "start", {"approver": "operator"})
+    run = await office.start("start")
+    await office.services.approvals.refuse(OPERATOR, run)
+    assert await office.outcome(run) == ("incomplete", "0 of 4 steps succeeded")
+
+
+async def test_an_unused_failure_handler_and_its_dependents_did_not_have_to_run(office):
+    await office.job("work")
+    await office.job("page", after=after("work", on="failure"))
+    await office.job("ticket", after=after("page", "work"), after_mode="all")
+    run = await office.start("work")
+    await office.end("work")
+    assert await office.outcome(run) == ("succeeded", "1 of 1 step succeeded, 2 not needed")
+
+
+async def test_a_failed_handler_stops_counting_when_the_step_is_repaired(office):
+    await office.job("work")
+    await office.job("page", after=after("work", on="failure"))
+    run = await office.start("work")
+    await office.end("work", "failed")
+    await office.end("page", "failed")
+    await office.services.flows.go_on(ADMIN, run)
+    await office.schedule()
+    await office.end("work")
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
+async def test_a_limited_account_sees_the_true_status_without_hidden_names(office):
+    await office.job("mine", tags=["team"])
+    await office.job("theirs", after=after("mine"))
+    run = await office.start("mine")
+    await office.end("mine")
+    await office.end("theirs", "failed")
+    caller = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(tags=("team",)),))
+    flow = await office.services.flows.get(caller, run)
+    assert flow["state"] == "failed"
+    assert "theirs" not in str(flow)
+
+
+async def test_a_later_success_of_a_step_does_not_hide_its_failure_for_another_node(office):
+    await office.job("collect", target=EVERY_NODE)
+    await office.job("load", after=after("collect"))
+    await office.job("publish", after=after("load"), after_mode="all")
+    run = await office.start("collect")
+    for node, state in (("n1", "failed"), ("n2", "succeeded")):
+        await office.end("collect", on=node)
+        await office.end("load", state)
+        assert states(office, "publish") == []
+    await office.end_all()
+    assert states(office, "publish") == ["skipped dependency_failed"]
+    assert office.services.flows.group(office.runs("load")[-1].id).text == "failed in 1 of 3 runs"
+    await office.services.flows.rerun(ADMIN, office.runs("load")[1].id)
+    await office.schedule()
+    await office.end_all()
+    assert states(office, "publish") == ["skipped dependency_failed"] * 2
+    await office.services.flows.go_on(ADMIN, office.runs("load")[0].id)
+    await office.schedule()
+    assert len((await office.end_all())[-1].joined) == 3
+    assert await office.outcome(run) == ("succeeded", "3 of 3 steps succeeded")
+
+
+async def test_a_join_does_not_start_without_the_node_whose_run_was_skipped(office):
+    await office.job("collect", target=EVERY_NODE)
+    await office.job("merge", after=after("collect"), after_mode="all")
+    await office.start("collect", node="n2", fire_dependents=False)
+    run = await office.start("collect")
+    await office.end_all()
+    assert states(office, "merge") == []
+    assert (await office.outcome(run))[0] == "incomplete"
+    skipped = next(it for it in office.runs("collect") if it.reason is Reason.OVERLAP)
+    await office.services.flows.go_on(ADMIN, skipped.id)
+    await office.schedule()
+    merge = (await office.end_all())[-1]
+    assert [office.ledger.get(it).node for it in merge.joined] == ["n1", "n2", "n3"]
+
+
+async def test_each_node_continues_with_its_own_next_step(office):
+    await office.job("fetch", target=EVERY_NODE)
+    await office.job("install", target=EVERY_NODE, after=after("fetch"))
+    run = await office.start("fetch")
+    await office.end_all()
+    pairs = [(office.ledger.get(it.upstream).node, it.node) for it in office.runs("install")]
+    assert sorted(pairs) == [(node, node) for node in ("n1", "n2", "n3")]
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
+# Rerun
+
+
+async def test_a_rerun_keeps_its_upstream_run_and_time_and_the_join_follows(office):
+    await diamond(office)
+    run = await office.start("start")
+    await office.end_all()
+    (first,) = office.runs("left")
+    await office.wait(16 * 86400)
+    await office.services.flows.rerun(ADMIN, first.id)
+    await office.schedule()
+    assert await office.outcome(run) == ("running", "2 of 4 steps succeeded")
+    left, join = await office.end_all()
+    assert (left.upstream, left.nominal_time, left.rerun_of) == (run, first.nominal_time, first.id)
+    assert join.joined == (left.id, office.runs("right")[0].id)
+    assert await office.outcome(run) == ("succeeded", "4 of 4 steps succeeded")
+
+
+async def test_a_join_follows_a_resume_after_the_state_forgot_the_workflow(office, monkeypatch):
+    monkeypatch.setattr(joins, "FLOWS_KEPT", 1)
+    await diamond(office)
+    run = await office.start("start")
+    await office.end("start")
+    failed = await office.end("left", "failed")
+    await office.end("right")
+    await office.start("start")
+    await office.end_all()
+    assert run not in office.state.flows
+    await office.services.flows.go_on(ADMIN, failed.id)
+    await office.schedule()
+    assert [it.job for it in await office.end_all()] == ["left", "join"]
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
+async def test_an_active_workflow_is_not_forgotten_for_newer_ones(office, monkeypatch):
+    monkeypatch.setattr(joins, "FLOWS_KEPT", 1)
+    await diamond(office)
+    await office.job("quick")
+    await office.job("quick-join", after=after("quick"), after_mode="all")
+    run = await office.start("start")
+    for name in ("start", "left"):
+        await office.end(name)
+    await office.start("quick")
+    await office.end("quick")
+    await office.end_all()
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
+# Parameters, approval and names
+
+
+async def test_a_given_value_reaches_every_step_that_declares_it(office):
+    await office.job("export", parameters=DRY_RUN)
+    await office.job("between", after=after("export"))
+    await office.job("archive", after=after("between"), after_mode="all", parameters=DRY_RUN)
+    await office.start("export", parameters={"DRY_RUN": True})
+    dry = {"DRY_RUN": "true"}
+    assert [run.environment for run in await office.end_all()] == [dry, {}, dry]
+    await office.services.flows.rerun(ADMIN, office.runs("between")[0].id)
+    await office.schedule()
+    assert [run.environment for run in await office.end_all()] == [{}, dry]
+
+
+async def test_a_value_that_a_resume_changes_reaches_later_steps_but_a_default_does_not(office):
+    for name, default, upstream in (("first", "a", ()), ("second", "b", ("first",))):
+        await office.job(
+            name, parameters=[{"name": "X", "default": default}], after=after(*upstream)
+        )
+    await office.start("first")
+    assert [run.environment["X"] for run in await office.end_all()] == ["a", "b"]
+    run = await office.start("first")
+    await office.end("first", "failed")
+    await office.services.flows.go_on(ADMIN, run, parameters={"X": "c"})
+    await office.schedule()
+    assert [run.environment["X"] for run in await office.end_all()] == ["c", "c"]
+
+
+async def test_secret_and_file_parameters_reach_only_jobs_with_the_same_tags(office):
+    async def content():
+        yield b"a,b\n"
+
+    declared = [{"name": "KEY", "kind": "secret"}, {"name": "DATA", "kind": "file"}]
+    await office.job("first", parameters=declared, tags=["team"])
+    await office.job("ours", parameters=declared, tags=["team"], after=after("first"))
+    await office.job("theirs", parameters=declared, tags=["other"], after=after("first"))
+    files = {"DATA": GivenFile("data.csv", content())}
+    await office.start("first", parameters={"KEY": "hunter22"}, files=files)
+    first = await office.end("first")
+    (ours,), (theirs,) = office.runs("ours"), office.runs("theirs")
+    assert (ours.secrets, ours.given) == (first.secrets, first.given)
+    assert (theirs.secrets, theirs.given) == ((), None)
+
+
+async def test_the_user_who_started_a_workflow_cannot_approve_its_step(office):
+    await office.job("build")
+    await office.job("test", after=after("build"))
+    await office.job("deploy", after=after("test"), approver="operator", approve_in_workflow=True)
+    run = await office.start("build")
+    await office.end_all()
+    (deploy,) = office.runs("deploy")
+    assert [it.kind for it in office.notifications("deploy")] == ["approval"]
+    with pytest.raises(Forbidden):
+        await office.services.approvals.approve(ADMIN, deploy.id)
+    await office.services.approvals.approve(OPERATOR, deploy.id)
+    await office.schedule()
+    await office.end("deploy")
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
+async def test_dependents_follow_a_rename_during_a_workflow_run(office):
+    await diamond(office)
+    run = await office.start("start")
+    await office.end("start")
+    await office.services.jobs.patch(ADMIN, "left", {"name": "west"})
+    join = await office.services.jobs.get(ADMIN, "join")
+    assert ([it["job"] for it in join["after"]], join["version"]) == (["west", "right"], 2)
+    await office.end_all()
+    assert await office.outcome(run) == ("succeeded", "4 of 4 steps succeeded")
+
+
+async def test_a_rename_cannot_hide_a_dependency_cycle(office):
+    await diamond(office)
+    with pytest.raises(Invalid, match="cycle"):
+        await office.services.jobs.patch(ADMIN, "start", {"name": "new", "after": after("join")})
