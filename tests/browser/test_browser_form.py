@@ -201,6 +201,8 @@ async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, of
     await desk_tab.go(f"/jobs/{name}/run")
     for label, typed in (("NOTE", "a & b"), ("AMOUNT", "1,5"), ("KEY", "hush-hush")):
         await desk_tab.fill(label, typed)
+    style = "getComputedStyle(document.getElementsByName('secret.KEY')[0])"
+    assert await desk_tab.run(f"{style}.getPropertyValue('-webkit-text-security')") == "disc"
     await desk_tab.click("DRY")
     await desk_tab.click("FULL")
     await desk_tab.click("Run")
