@@ -76,6 +76,8 @@ class Messages(Value, frozen=True, kw_only=True):
     """Passed on to the runs of jobs that run after this one."""
     sealed_outputs: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
     """The encrypted true values of the outputs that masking changed."""
+    sealed_for: Annotated[tuple[str, ...] | None, since(4)] = None
+    """Unless None, a job with tags gets these values only if it has one of these tags."""
     rejected_outputs: Annotated[dict[str, str], since(4)] = msgspec.field(default_factory=dict)
     """Outputs that were not accepted, each with the cause."""
 
@@ -157,6 +159,8 @@ class Inherited(Value, frozen=True, kw_only=True):
     """The parameters that the workflow run was given, also those that only a later step declares."""
     secrets: tuple[GivenSecret, ...] = ()
     given: GivenFiles | None = None
+    withheld: tuple[str, ...] = ()
+    """The secret and file parameters that were not passed on to a job with other tags."""
     lane: str = ""
     """The path that led to this run, as `DIGEST OF THE JOBS/NODE/NODE`: a job can run several times
     in one workflow run. A rerun of any step on that path leads to a run in the same lane."""
@@ -164,8 +168,6 @@ class Inherited(Value, frozen=True, kw_only=True):
     """The backfill that started the workflow run, as `backfill_key` names it."""
     started_by: str = ""
     """The user who started the workflow run, and therefore cannot approve its steps."""
-    rerun_at: datetime | None = None
-    """When this step or one upstream of it was last rerun."""
 
     @property
     def is_backfill(self) -> bool:

@@ -26,6 +26,7 @@ from croncord.domain.run import Run
 from croncord.errors import Conflict, CronCordError, NotFound, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.result_queue import ResultQueue, result_of, unstarted
+from croncord.node.sealed_outputs import audience
 from croncord.node.starter import AssignmentRevoked, Starter, was_claimed_along
 from croncord.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
@@ -427,7 +428,9 @@ class Agent:
         if run is not None and end.started_at is not None:
             # It waited for its instant; how far the clocks are apart is known to some milliseconds only.
             ahead = min(ahead, end.started_at - run.due_at)
-        return result_of(end, ahead=ahead, vault=self._vault)
+        state = self._replica.state
+        sealed_for = audience(state, state.run(key.run_id))
+        return result_of(end, ahead=ahead, vault=self._vault, sealed_for=sealed_for)
 
     def _lost(self, key: LogKey, detail: str) -> RunResult:
         return unstarted(key, RunState.LOST, Reason.NODE_RESTARTED, self._leader_now(), detail)

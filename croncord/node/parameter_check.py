@@ -71,6 +71,8 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         raise ValueError("does not accept a file")
     if parameter.kind == "file" and text:
         raise ValueError("must be an uploaded file")
+    if name in run.inherited.withheld and not has_file and text == parameter.usual_value:
+        raise ValueError("was not passed on, because this job shares no tag with an upstream job")
     accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
     offered = _inherited_kind(run, name) or accepted
     if offered != accepted and not has_file and text == parameter.usual_value:

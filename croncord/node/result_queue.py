@@ -30,7 +30,13 @@ _STATES: Final = {
 }
 
 
-def result_of(end: ProcessEnd, *, ahead: timedelta, vault: Vault | None = None) -> RunResult:
+def result_of(
+    end: ProcessEnd,
+    *,
+    ahead: timedelta,
+    vault: Vault | None = None,
+    sealed_for: tuple[str, ...] | None = None,
+) -> RunResult:
     """Return the result of a process that ended.
 
     `ahead` is how much this node's clock is ahead of the leader's: rows tell the leader's time.
@@ -55,7 +61,7 @@ def result_of(end: ProcessEnd, *, ahead: timedelta, vault: Vault | None = None) 
         detail=end.detail[:DETAIL_CHARACTERS],
         signalled_at=None if end.signalled_at is None else end.signalled_at - ahead,
         survivors=end.survivors,
-        messages=sealed_messages(end, vault),
+        messages=sealed_messages(end, vault, sealed_for),
         files=end.files,
     )
 
@@ -160,5 +166,7 @@ def _needs_level_4(result: RunResult) -> bool:
 def _below_level_4(result: RunResult) -> RunResult:
     if not _needs_level_4(result):
         return result
-    messages = msgspec.structs.replace(result.messages, sealed_outputs={}, rejected_outputs={})
+    messages = msgspec.structs.replace(
+        result.messages, sealed_outputs={}, sealed_for=None, rejected_outputs={}
+    )
     return msgspec.structs.replace(result, messages=messages)

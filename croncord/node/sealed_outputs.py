@@ -4,6 +4,7 @@ At feature level 4, each output whose visible value contains `***` has an encryp
 the script printed the asterisks itself. Without one, the true value is unknown.
 """
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 import msgspec
@@ -12,6 +13,8 @@ from croncord.domain.run import Messages, Run
 from croncord.errors import StoreError
 from croncord.node.output_record import MASKED
 from croncord.ports import ProcessEnd, Vault
+from croncord.state.inheritance import may_receive_secrets
+from croncord.state.state import ClusterState
 
 
 class _Unmasked(msgspec.Struct, frozen=True):
@@ -29,7 +32,19 @@ class TrueOutputs(NamedTuple):
     """Why an output is unavailable, by name."""
 
 
-def sealed_messages(end: ProcessEnd, vault: Vault | None) -> Messages:
+def audience(state: ClusterState, run: Run | None) -> tuple[str, ...] | None:
+    """Return `Messages.sealed_for` of a run: its job's tags, unless every job may use its secrets."""
+    job = state.job_version(run.job_id, run.job_version) if run else None
+    if run is None or job is None:
+        return ()
+    secrets = [state.secrets.get(name) for name in job.spec.secrets]
+    may_be_limited = run.upstream or any(it is None or it.tags for it in secrets)
+    return job.spec.tags if run.secrets or (job.spec.tags and may_be_limited) else None
+
+
+def sealed_messages(
+    end: ProcessEnd, vault: Vault | None, sealed_for: tuple[str, ...] | None
+) -> Messages:
     """Return the messages of a run, with its unmasked outputs encrypted."""
     if not end.unmasked_outputs or vault is None:
         return end.messages
@@ -37,12 +52,19 @@ def sealed_messages(end: ProcessEnd, vault: Vault | None) -> Messages:
         name: vault.seal(_label(end.key.run_id, name), text)
         for name, text in end.unmasked_outputs.items()
     }
-    return msgspec.structs.replace(end.messages, sealed_outputs=sealed)
+    return msgspec.structs.replace(end.messages, sealed_outputs=sealed, sealed_for=sealed_for)
 
 
-def true_outputs(run: Run, vault: Vault | None, *, may_be_masked: bool) -> TrueOutputs:
-    """Decrypt the outputs of a run. `may_be_masked` is false if it is known to have no secrets."""
+def true_outputs(
+    run: Run, vault: Vault | None, tags: Collection[str], *, may_be_masked: bool
+) -> TrueOutputs:
+    """Decrypt the outputs of a run for a job with these tags.
+
+    `may_be_masked` is false if the run is known to have no secrets.
+    """
     found = TrueOutputs({}, set(), {})
+    sealed_for = run.messages.sealed_for
+    is_trusted = sealed_for is None or may_receive_secrets(tags, sealed_for)
     for name, visible in run.messages.outputs.items():
         sealed = run.messages.sealed_outputs.get(name)
         if sealed is not None and vault is not None:
@@ -52,6 +74,9 @@ def true_outputs(run: Run, vault: Vault | None, *, may_be_masked: bool) -> TrueO
                 found.errors[name] = "was encrypted with another cluster secret"
                 continue
             unmasked = msgspec.json.decode(text, type=_Unmasked)
+            if unmasked.secrets and not is_trusted:
+                found.errors[name] = "contains a secret, and the two jobs have no tag in common"
+                continue
             found.values.update(unmasked.values)
             found.secrets.update(unmasked.secrets)
         elif sealed is not None or (may_be_masked and MASKED in visible):

@@ -26,7 +26,9 @@ class UpstreamInputs:
         self._outputs: dict[str, TrueOutputs] = {}
         self._missing: list[tuple[Run, str]] = []
         for run in runs:
-            outputs = true_outputs(run, vault, may_be_masked=_may_have_secrets(state, run))
+            outputs = true_outputs(
+                run, vault, spec.tags, may_be_masked=_may_have_secrets(state, run)
+            )
             self._outputs[run.id] = outputs
             for name, cause in run.messages.rejected_outputs.items():
                 self.note_missing(run, f"the output {name} was rejected: {cause}")

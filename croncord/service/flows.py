@@ -299,11 +299,7 @@ class FlowService:
         agreed = self._state_client.state
         inherited, ends = NOTHING_INHERITED, None
         if agreed.level >= 4:
-            inherited = msgspec.structs.replace(
-                _inherited(run, values, given),
-                started_by=caller.name,
-                rerun_at=self._state_client.now(),
-            )
+            inherited = _inherited(run, values, given, caller)
             if run.flow_id not in agreed.flows:
                 ends = _ends(agreed, self._rows(agreed, run.flow_id))
         value = await self._state_client.propose(
@@ -363,7 +359,7 @@ class _Changes(NamedTuple):
     files: Files | None = None
 
 
-def _inherited(run: Run, values: RunValues, given: GivenFiles | None) -> Inherited:
+def _inherited(run: Run, values: RunValues, given: GivenFiles | None, caller: Caller) -> Inherited:
     """Return what a repetition passes on: what the earlier run did, with the values that changed."""
     before = run.inherited
     changed = dict(values.environment.items() - run.environment.items())
@@ -373,6 +369,7 @@ def _inherited(run: Run, values: RunValues, given: GivenFiles | None) -> Inherit
         values=before.values | changed,
         secrets=tuple(sealed.values()),
         given=given or before.given,
+        started_by=caller.name,
         backfill=before.backfill or backfill_key(run.job_id, run.backfill),
     )
 

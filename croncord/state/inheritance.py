@@ -7,7 +7,7 @@ validates the values before it starts the script.
 """
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -38,9 +38,11 @@ def with_inheritance(state: ClusterState, job: Job, run: Run, upstream: Run, *, 
         return run
     inherited = msgspec.structs.replace(upstream.inherited, lane=lane)
     upstream_job = state.jobs.get(upstream.job_id)
-    if upstream_job is None or set(upstream_job.spec.tags) != set(job.spec.tags):
-        # Tags grant access: with other tags, other users can edit this job and print what it gets.
-        inherited = msgspec.structs.replace(inherited, secrets=(), given=None)
+    if not may_receive_secrets(job.spec.tags, upstream_job.spec.tags if upstream_job else ()):
+        private = [secret.name for secret in inherited.secrets]
+        private += inherited.given.names if inherited.given else ()
+        withheld = tuple(sorted({*inherited.withheld, *private}))
+        inherited = msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)
     kinds = {parameter.name: parameter.kind for parameter in job.spec.parameters}
     given = inherited.given
     if given is not None:
@@ -55,6 +57,14 @@ def with_inheritance(state: ClusterState, job: Job, run: Run, upstream: Run, *, 
         secrets=tuple(it for it in inherited.secrets if kinds.get(it.name) == "secret"),
         given=given,
     )
+
+
+def may_receive_secrets(tags: Collection[str], upstream_tags: Collection[str]) -> bool:
+    """Whether the users who can edit a job with these tags are trusted with an upstream job's secrets.
+
+    Tags grant access. Only users without a limit to tags can edit a job that has none.
+    """
+    return not tags or not set(tags).isdisjoint(upstream_tags)
 
 
 def lane_after(job_id: str, slot: str) -> str:

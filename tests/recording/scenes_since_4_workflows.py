@@ -50,7 +50,7 @@ def a_join_waits_for_every_lane_and_follows_a_rerun() -> Scene:
 
 @scene
 def steps_inherit_given_values_and_wait_for_approval() -> Scene:
-    """A secret reaches only a job with the same tags. Dependents follow a rename."""
+    """A secret reaches only a job without other tags. Dependents follow a rename."""
     cluster = Scene()
     declared = (Parameter(name="DRY", kind="boolean"), Parameter(name="KEY", kind="secret"))
     first = cluster.job("a", parameters=declared)

@@ -14,7 +14,7 @@ from croncord.clock import SystemClock
 from croncord.domain.credentials import Grant, Secret
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import JobSpec, Node
-from croncord.domain.run import Messages
+from croncord.domain.run import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
 from croncord.node import inputs
 from croncord.node.agent import Agent
@@ -87,10 +87,15 @@ class Site:
         spec = msgspec.convert({"name": name, "script": script, "after": entries} | fields, JobSpec)
         await self.propose(PutJob, job_id=name, spec=spec, next_due=None)
 
-    async def secret(self, name, value):
+    async def secret(self, name, value, **fields):
         sealed, now = VAULT.seal(name, value), self._clock.now()
         secret = Secret(
-            name=name, sealed=sealed, key_id=VAULT.key_id, updated_at=now, updated_by="test"
+            name=name,
+            sealed=sealed,
+            key_id=VAULT.key_id,
+            updated_at=now,
+            updated_by="test",
+            **fields,
         )
         await self.propose(PutSecret, secret=secret)
 
@@ -188,6 +193,33 @@ async def test_no_part_of_a_secret_is_visible_in_an_output(site, secret, line, n
     first, second = await site.run("a"), await site.step("b")
     assert site.saw(second, f"CRONCORD_OUTPUT_{name}={value}")
     assert secret[:4] not in repr(first.messages) + site.log(second)
+
+
+async def test_a_teams_secret_does_not_reach_another_teams_job_through_an_output(site):
+    await site.secret("DB", "shop", tags=("sales",))
+    await site.job("export", EXPORT, secrets=["DB"], tags=["sales"])
+    await site.job("ours", PRINT_FILE, "export", tags=["sales", "nightly"])
+    await site.job("theirs", PRINT_FILE, "export", tags=["web"])
+    await site.run("export")
+    assert site.saw(await site.step("ours"), "/srv/shop/dump.sql")
+    assert "no tag in common" in site.refusal(await site.step("theirs"))
+
+
+async def test_a_secret_that_every_job_may_use_reaches_a_job_with_other_tags(site):
+    await site.job("export", EXPORT, secrets=["DB"], tags=["extract"])
+    await site.job("load", PRINT_FILE, "export", tags=["load"])
+    await site.run("export")
+    assert site.saw(await site.step("load"), "/srv/shop/dump.sql")
+
+
+async def test_a_step_does_not_start_without_a_secret_parameter_that_was_withheld(site):
+    declared = [{"name": "TOKEN", "kind": "secret"}]
+    await site.job("build", "true", parameters=declared, tags=["sales"])
+    await site.job("deploy", "true", "build", parameters=declared, tags=["web"])
+    token = GivenSecret(name="TOKEN", sealed=VAULT.seal(PARAMETER_SEAL + "TOKEN", "abcd"))
+    await site.trigger("build", secrets=(token,))
+    await site.step("build")
+    assert "TOKEN: was not passed on" in site.refusal(await site.step("deploy"))
 
 
 async def test_true_outputs_survive_a_restart_of_the_daemon_during_the_run(site):

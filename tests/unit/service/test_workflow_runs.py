@@ -289,7 +289,7 @@ async def test_a_value_that_a_resume_changes_reaches_later_steps_but_a_default_d
     assert [run.environment["X"] for run in await office.end_all()] == ["c", "c"]
 
 
-async def test_secret_and_file_parameters_reach_only_jobs_with_the_same_tags(office):
+async def test_secret_and_file_parameters_reach_only_jobs_that_share_a_tag(office):
     async def content():
         yield b"a,b\n"
 
