@@ -195,3 +195,18 @@ def test_a_step_that_was_skipped_by_a_pause_needs_no_attention():
     finish_all(cluster)
     cluster.add_job(schedule="@manual", after=(Dependency(job="first"),))
     assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", None)
+
+
+def test_a_lost_run_leaves_the_result_when_it_is_active_again():
+    cluster = Cluster("n1", "n2")
+    cluster.add_job(target=EVERY_NODE)
+    lost = finished(RunState.LOST, "n2", nodes=2)
+    for run in (finished(SUCCEEDED, "n1", nodes=2), lost):
+        cluster.state.close_run(run)
+    assert attention(cluster) == "lost on 1 of 2 nodes"
+    cluster.state.reopen_run(msgspec.structs.replace(lost, state=RunState.RUNNING))
+    cluster.state.check()
+    assert attention(cluster) is None
+    assert cluster.state.result_of("id-job").succeeded_at is None
+    cluster.state.close_run(msgspec.structs.replace(lost, state=FAILED))
+    assert attention(cluster) == "failed on 1 of 2 nodes"

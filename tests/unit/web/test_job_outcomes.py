@@ -10,7 +10,9 @@ from test_overview_page import card
 from waiting import eventually
 
 from croncord.domain.credentials import Grant
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.service import Caller
+from croncord.state.commands import ConcludeRuns, Conclusion
 from croncord.web.pages import history
 from croncord.web.pages.attention import attention
 
@@ -182,3 +184,18 @@ async def test_the_overview_does_not_name_the_steps_of_other_teams(office):
     (shown,) = attention(office.services, Caller("user:bob", "operator", "", grants=grants), {})
     assert shown.workflow.name in ("orders", "users")
     assert shown.workflow.blocked == "join"
+
+
+async def test_a_dropped_request_needs_attention_until_the_job_succeeds(visitor):
+    office = visitor.office
+    await office.job("deploy")
+    run = await office.run("deploy")
+    skip = Conclusion(run_id=run["id"], attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP)
+    term = office.replica.state.term
+    await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
+    await visitor.sign_in()
+    page = await visitor.text("/")
+    assert "deploy (skipped) has not recovered" in page
+    assert "deploy Skipped" in card(page, "Needs attention")
+    await office.ran("deploy")
+    assert "Nothing needs attention" in await visitor.text("/")

@@ -87,18 +87,18 @@ def test_a_schedule_is_one_expression_or_a_list():
     assert [kind["type"] for kind in kinds] == ["string", "array"]
 
 
-@pytest.mark.parametrize("name", ["JobAnswer", "RunView", "NodeView"])
+@pytest.mark.parametrize("name", ["JobAnswer", "RunWithOutcome", "NodeView"])
 async def test_answers_have_exactly_the_fields_that_are_published(door, name):
     await door.office.job()
     run_id = await door.office.ran()
     job = await door.get("/api/v1/jobs/backup")
     fields = {
-        "RunView": await door.get(f"/api/v1/runs/{run_id}"),
+        "RunWithOutcome": await door.get(f"/api/v1/runs/{run_id}"),
         "NodeView": await door.get("/api/v1/nodes/n1"),
         "JobAnswer": job,
     }[name]
     schema = DOCUMENT["components"]["schemas"][name]
-    newer = {"after_mode", "origin", "parameters", "approver", "must_end_by"}
+    newer = {"after_mode", "origin", "parameters", "approver", "must_end_by", "approve_in_workflow"}
     unset = newer if name == "JobAnswer" else set()
     assert set(fields) == set(schema["properties"]) - unset
     assert unset.isdisjoint(schema["required"])

@@ -1,0 +1,21 @@
+"""Job results since feature level 4: the newest run of each node."""
+
+from scene import Scene, scene
+
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.model import Target
+
+
+@scene
+def a_job_fails_on_one_node_and_recovers() -> Scene:
+    """A skipped run comes between the failure and the recovery."""
+    cluster = Scene()
+    job = cluster.job("a", target=Target(every_node=True))
+    for key, failing in (("first", "n2"), ("second", "")):
+        cluster.run(job, key)
+        for run in cluster.state.runs_of_job(job.id):
+            state = RunState.FAILED if run.target == failing else RunState.SUCCEEDED
+            cluster.finish(cluster.start(run, run.target), state)
+        cluster.tick(job, state=RunState.SKIPPED, reason=Reason.OVERLAP)
+        cluster.wait(1)
+    return cluster
