@@ -8,8 +8,8 @@ from typing import Any
 
 from croncord.cli.client import Client
 from croncord.cli.wire import path_of
-from croncord.domain.job_result import describe_states, worst_state
 from croncord.domain.lifecycle import OPEN_STATES, RunState
+from croncord.domain.outcome import describe_states, worst_state
 from croncord.domain.preview import iso_utc
 
 OUTAGE_SECONDS = 60

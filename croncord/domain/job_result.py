@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """A job's result: the outcome of its newest due time, and the failures that it has not recovered from.
 
-This is `croncord.domain.outcome.job_outcome`, updated one finished run at a time. The state keeps only a few
+This is `croncord.domain.outcome.group_outcome`, updated one finished run at a time. The state keeps only a few
 run records per job, and a job may run on hundreds of nodes, so the result holds a short entry per node. Pure.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Node, Target, Value
-from croncord.domain.outcome import WORST_FIRST
+from croncord.domain.outcome import describe_runs, slots_overlap, worst_state
 from croncord.domain.policy import matches, overlap_scope
 from croncord.domain.run import Run
 
@@ -33,7 +33,6 @@ _ON_PURPOSE: Final = frozenset(
     }
 )
 """Reasons for a skip that say nothing about the health of the skipped job."""
-_RANK: Final = {state: rank for rank, state in enumerate(WORST_FIRST)}
 
 
 class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
@@ -76,7 +75,7 @@ class JobResult(Value, frozen=True, kw_only=True):
     """What a job's finished runs add up to. A scope is a node if each has its own runs, else empty."""
 
     latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
-    """The runs of the newest due time: the newest one for each `lane/node`."""
+    """The runs of the newest due time: the newest one for each `Run.slot`."""
     conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """By scope, the newest run that succeeded or is in `TROUBLES`."""
     dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
@@ -92,7 +91,7 @@ class JobResult(Value, frozen=True, kw_only=True):
     @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; empty without runs."""
-        return describe_entries(self.latest.values()) if self.latest else ""
+        return describe_runs(self.latest.values()) if self.latest else ""
 
     @property
     def has_problems(self) -> bool:
@@ -108,34 +107,12 @@ class JobResult(Value, frozen=True, kw_only=True):
         return [it for scope, it in scopes if is_current_scope(scope, target, nodes)]
 
 
-def worst_state(states: Iterable[RunState]) -> RunState:
-    """Return the state that stands for several runs: an active one, else the worst."""
-    return min(states, key=_RANK.__getitem__)
-
-
 def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
     """Return the newest of the runs with the worst state."""
     if len(entries) < 2:
         return next(iter(entries), None)
     state = worst_state(it.state for it in entries)
     return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
-
-
-def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
-    """Describe one run per node, as in "failed on 1 of 4 nodes"; `nodes` if some runs are not given."""
-    state, total = worst_state(states), max(len(states), nodes)
-    word = state.replace("_", " ")
-    count = sum(it is state for it in states)
-    return word if total == 1 else f"{word} on {count} of {total} nodes"
-
-
-def describe_entries(entries: Collection[RunEntry]) -> str:
-    """Describe one or more runs of a job by the worst of them."""
-    states = [it.state for it in entries]
-    if len({it.target for it in entries}) == len(states):
-        return describe_states(states, max(it.shard_count for it in entries))
-    state = worst_state(states)
-    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
 
 
 def is_current_scope(scope: str, target: Target, nodes: Mapping[str, Node]) -> bool:
@@ -158,7 +135,7 @@ def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, No
         return result
     entry, scope = RunEntry.of(run), overlap_scope(target, run.target)
     conclusive, dropped = result.conclusive, result.dropped
-    latest = _with_latest(result.latest, entry, run.inherited.lane)
+    latest = _with_latest(result.latest, entry, run.slot)
     if len(latest) == 1:  # once per due time, not once per node
         conclusive, dropped = (
             {key: it for key, it in entries.items() if is_current_scope(key, target, nodes)}
@@ -191,15 +168,14 @@ def _is_dropped(run: Run) -> bool:
     return run.reason is Reason.REPLACED
 
 
-def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, lane: str) -> dict[str, RunEntry]:
-    key, other = f"{lane}/{entry.target}", next(iter(latest.values()), None)
+def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, slot: str) -> dict[str, RunEntry]:
+    other = next(iter(latest.values()), None)
     if other is None or other.nominal_time < entry.nominal_time:
-        return {key: entry}
+        return {slot: entry}
     if other.nominal_time > entry.nominal_time:
         return latest
-    # A run for no particular node stands for all of them.
-    same = [f"{lane}/"] if entry.target else [it for it in latest if it.startswith(key)]
-    return _with_newer(latest, key, entry, replaces=same)
+    same = [it for it in latest if slots_overlap(it, slot)]
+    return _with_newer(latest, slot, entry, replaces=same)
 
 
 def _with_newer(

@@ -1,14 +1,15 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The outcome of a run, of a job's runs on all nodes, of a workflow run and of a job. Pure.
+"""The outcome of a run, of a job's runs on all nodes, and of a workflow run. Pure.
 
 Success means that everything that had to run did run and succeeded. Run ids sort by nominal time and
-then by a digest, so they say nothing about the order of events.
+then by a digest, so they say nothing about the order of events. `croncord.domain.job_result` applies the
+same rules to a job.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from graphlib import TopologicalSorter
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
@@ -26,13 +27,14 @@ FAILED_STATES: Final = (
     RunState.KILLED,
     RunState.MISSED,
 )
-WORST_FIRST: Final = (
+_WORST_FIRST: Final = (
     RunState.RUNNING,
     RunState.PENDING,
     *FAILED_STATES,
     RunState.SKIPPED,
     RunState.SUCCEEDED,
 )
+_RANK: Final = {state: rank for rank, state in enumerate(_WORST_FIRST)}
 _NAMED: Final = 3
 
 T = TypeVar("T")
@@ -51,11 +53,15 @@ def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
 
 
 def current_runs(runs: Iterable[Run]) -> list[Run]:
-    """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first."""
+    """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first.
+
+    An active run always counts: it can still do its work with the inputs from before the rerun.
+    """
     ordered = sorted(runs, key=event_order)
     newest = {run.id for run in _newest(ordered)}
     stale = _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
-    return _newest([run for run in ordered if run.id not in stale])
+    current = {run.id for run in _newest([run for run in ordered if run.id not in stale])}
+    return [run for run in ordered if run.is_open or run.id in current]
 
 
 def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
@@ -101,6 +107,44 @@ def slots_overlap(first: str, second: str) -> bool:
     return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
 
 
+class NodeRun(Protocol):
+    """A run, or the short form in which a job's result stores it."""
+
+    @property
+    def state(self) -> RunState:
+        """See `Run`."""
+
+    @property
+    def target(self) -> str:
+        """See `Run`."""
+
+    @property
+    def shard_count(self) -> int:
+        """See `Run`."""
+
+
+def worst_state(states: Iterable[RunState]) -> RunState:
+    """Return the state that stands for several runs: an active one, else the worst."""
+    return min(states, key=_RANK.__getitem__)
+
+
+def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
+    """Describe one run per node, as in "failed on 1 of 4 nodes"; `nodes` if some runs are not given."""
+    state, total = worst_state(states), max(len(states), nodes)
+    word = state.replace("_", " ")
+    count = sum(it is state for it in states)
+    return word if total == 1 else f"{word} on {count} of {total} nodes"
+
+
+def describe_runs(runs: Collection[NodeRun]) -> str:
+    """Describe one or more runs of a job by the worst of them."""
+    states = [run.state for run in runs]
+    if len({run.target for run in runs}) == len(states):
+        return describe_states(states, max(run.shard_count for run in runs))
+    state = worst_state(states)
+    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
+
+
 class GroupOutcome(NamedTuple):
     """The outcome of a job's runs in one workflow run, such as those on all nodes for one due time."""
 
@@ -122,22 +166,14 @@ class GroupOutcome(NamedTuple):
     @property
     def succeeded(self) -> bool:
         """Whether all runs succeeded, and no node's record is missing: it may have been the failure."""
-        return self.state is RunState.SUCCEEDED and self._total == len(self.runs)
-
-    @property
-    def _total(self) -> int:
-        return max(len(self.runs), *(run.shard_count for run in self.runs))
+        return self.state is RunState.SUCCEEDED and all(
+            run.shard_count <= len(self.runs) for run in self.runs
+        )
 
     @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
-        state, total = self.state.replace("_", " "), self._total
-        if total == 1:
-            return state
-        count = sum(run.state is self.state for run in self.runs)
-        if len({run.target for run in self.runs if run.target}) == len(self.runs):
-            return f"{state} on {count} of {total} nodes"
-        return f"{state} in {count} of {total} runs"
+        return describe_runs(self.runs)
 
 
 def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
@@ -147,15 +183,7 @@ def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
 
 
 def _severity(run: Run) -> tuple[int, bool]:
-    return WORST_FIRST.index(run.state), result_of(run) != "failure"
-
-
-def job_outcome(runs: Collection[Run]) -> GroupOutcome | None:
-    """Return the outcome of the newest due time among a job's runs; None without runs."""
-    if not runs:
-        return None
-    last = max(runs, key=lambda run: (run.nominal_time, event_order(run)))
-    return group_outcome(run for run in runs if run.flow_id == last.flow_id)
+    return _RANK[run.state], result_of(run) != "failure"
 
 
 class StepOutcome(NamedTuple):

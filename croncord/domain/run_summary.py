@@ -15,9 +15,8 @@ class RunSummary(TypedDict):
     state: str
     nominal_time: str
     duration_ms: int | None
-    target: str
     shard_count: int
-    lane: str
+    slot: str
     order: tuple[datetime, bool, bool, int]
 
 
@@ -28,9 +27,8 @@ def summary_of(run: Run) -> RunSummary:
         "state": str(run.state),
         "nominal_time": iso_utc(run.nominal_time),
         "duration_ms": ms_between(run.started_at, run.finished_at),
-        "target": run.target,
         "shard_count": run.shard_count,
-        "lane": run.inherited.lane,
+        "slot": run.slot,
         "order": event_order(run),
     }
 

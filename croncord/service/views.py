@@ -12,11 +12,11 @@ from typing import Annotated, Any, Final, Self
 import msgspec
 
 from croncord.domain.fields import write_fields
-from croncord.domain.job_result import JobResult, describe_states
+from croncord.domain.job_result import JobResult
 from croncord.domain.level import drop_unset
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, script_sha256
-from croncord.domain.outcome import group_outcome
+from croncord.domain.outcome import describe_states, group_outcome
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import LogInfo, Run
 from croncord.domain.run_summary import ms_between

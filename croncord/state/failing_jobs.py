@@ -6,11 +6,11 @@ from typing import NamedTuple
 from croncord.domain.job_result import (
     JobResult,
     RunEntry,
-    describe_entries,
     is_current_scope,
     worst_entry,
 )
 from croncord.domain.model import Job
+from croncord.domain.outcome import describe_runs
 from croncord.state.state import ClusterState
 
 
@@ -28,7 +28,7 @@ def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
     entries = entries or _dropped(state, job, result)
     worst = worst_entry(entries)
-    return None if worst is None else Failure(worst, describe_entries(entries))
+    return None if worst is None else Failure(worst, describe_runs(entries))
 
 
 def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from croncord.domain.job_result import worst_state
 from croncord.domain.lifecycle import OPEN_STATES, RunState
+from croncord.domain.outcome import newest_in_slots, worst_state
 from croncord.domain.preview import iso_utc
 from croncord.domain.run_summary import RunSummary
 from croncord.service.caller import Caller
@@ -36,13 +36,8 @@ async def history(
 
 
 def _deciding_run(runs: Sequence[RunSummary]) -> RunSummary:
-    """Return the worst of the newest run of each node, as `croncord.domain.outcome` does."""
-    lanes: dict[str, dict[str, RunSummary]] = {}
-    for run in sorted(runs, key=lambda run: run["order"]):
-        lane = lanes.setdefault(run["lane"], {})
-        if not run["target"] or "" in lane:
-            lane.clear()
-        lane[run["target"]] = run
-    current = [run for lane in lanes.values() for run in lane.values()]
+    """Return the worst of the newest run of each node."""
+    ordered = sorted(runs, key=lambda run: run["order"])
+    current = newest_in_slots(ordered, lambda run: run["slot"])
     state = worst_state(RunState(run["state"]) for run in current)
     return next(run for run in current if run["state"] == state)

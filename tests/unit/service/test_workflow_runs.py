@@ -202,6 +202,20 @@ async def test_a_join_does_not_start_without_the_node_whose_run_was_skipped(offi
     assert [office.ledger.get(it).node for it in merge.joined] == ["n1", "n2", "n3"]
 
 
+async def test_a_skipped_step_stops_counting_when_its_reruns_on_all_nodes_succeed(office):
+    await office.job("build")
+    await office.job("fetch", target=EVERY_NODE, after=after("build"))
+    await office.job("log", after=after("fetch"))
+    run = await office.start("build")
+    await office.end("build", "failed")
+    await office.services.flows.go_on(ADMIN, run)
+    await office.schedule()
+    await office.end_all()
+    for name in ("fetch", "log"):
+        assert (await office.services.jobs.get(ADMIN, name))["state"] == "succeeded"
+    assert (await office.outcome(run))[0] == "succeeded"
+
+
 async def test_each_node_continues_with_its_own_next_step(office):
     await office.job("fetch", target=EVERY_NODE)
     await office.job("install", target=EVERY_NODE, after=after("fetch"))
@@ -228,6 +242,21 @@ async def test_a_rerun_keeps_its_upstream_run_and_time_and_the_join_follows(offi
     assert (left.upstream, left.nominal_time, left.rerun_of) == (run, first.nominal_time, first.id)
     assert join.joined == (left.id, office.runs("right")[0].id)
     assert await office.outcome(run) == ("succeeded", "4 of 4 steps succeeded")
+
+
+async def test_a_workflow_is_running_while_a_superseded_run_is_still_active(office):
+    await office.job("first")
+    await office.job("second", after=after("first"), overlap="allow")
+    run = await office.start("first")
+    await office.end("first")
+    await office.services.flows.rerun(ADMIN, run)
+    await office.schedule()
+    await office.end("first")
+    newer = office.running("second")[-1]
+    await office.finish(newer.id, node=newer.node)
+    assert (await office.outcome(run))[0] == "running"
+    await office.end("second", "failed")
+    assert (await office.outcome(run))[0] == "succeeded"
 
 
 async def test_a_join_follows_a_resume_after_the_state_forgot_the_workflow(office, monkeypatch):

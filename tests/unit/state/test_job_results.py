@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from croncord.domain.job_result import JobResult, with_run
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Dependency, Target
-from croncord.domain.outcome import job_outcome
+from croncord.domain.outcome import group_outcome
 from croncord.domain.run import Run, run_id
 from croncord.notify.report import not_recovered
 from croncord.state.commands import PutNode, RequestKill
@@ -121,7 +121,7 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
     result = JobResult()
     for run in data.draw(st.permutations(runs)):
         result = with_run(result, run, EVERY_NODE, {it: node(it) for it in ("n1", "n2", "n3")})
-    expected = job_outcome(runs)
+    expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)
 
 
