@@ -16,7 +16,7 @@ from croncord.cli.imports import Saving
 from croncord.cli.job_checks import Verdict, check_changes, note_warnings
 from croncord.cli.jobfile import names_left_out, read_jobs, write_jobs
 from croncord.cli.output import ask, can_ask, note, paint, say, say_bytes, say_json
-from croncord.cli.parser import Verbs, add_verb, existing_path
+from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.cli.reach import may_edit
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
@@ -55,6 +55,7 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         "-f",
         "--file",
         required=True,
+        action=SingleValue,
         type=existing_path,
         metavar="FILE|DIR",
         help="a job file, or a directory of .toml, .json and .yaml files",

@@ -90,7 +90,7 @@ class Parser(argparse.ArgumentParser):
 
 
 class SingleValue(argparse.Action):
-    """Action for a filter that takes one value: a second, different value is an error."""
+    """Action for a filter or file that takes one value: a second, different value is an error."""
 
     def __call__(
         self,
@@ -102,7 +102,7 @@ class SingleValue(argparse.Action):
         """Store the value."""
         earlier = getattr(namespace, self.dest)
         if earlier not in (None, values):
-            message = f"accepts only one value, but got {earlier!r} and {values!r}"
+            message = f"accepts only one value, but got {str(earlier)!r} and {str(values)!r}"
             raise argparse.ArgumentError(self, message)
         setattr(namespace, self.dest, values)
 

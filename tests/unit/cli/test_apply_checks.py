@@ -86,6 +86,14 @@ def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error
     assert [it["done"] for it in json.loads(out)] == [True, False, False]
 
 
+def test_a_second_file_is_refused_so_that_prune_cannot_delete_the_first_ones_jobs(apply, tmp_path):
+    other = tmp_path / "other.json"
+    other.write_text(json.dumps({"jobs": [job("b")]}))
+    status, _, err = apply([job("a")], "-f", str(other), "--prune", "--yes")
+    assert status == 2
+    assert "accepts only one value" in err
+
+
 def test_apply_prints_warnings_also_for_unchanged_jobs(apply):
     jobs = [job("load", "etl-strat")]
     for options in (["--dry-run"], [], []):
