@@ -153,7 +153,9 @@ def _told(part: dict[str, Any], run: dict[str, Any] | None) -> str:
     reason = str(run["reason"] or "").replace("_", " ")
     ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
     last_line = run["excerpt"].rstrip().rpartition("\n")[2].strip()
-    return ": ".join(filter(None, (reason, ended, last_line)))
+    has_cause = run["reason"] not in (None, "dependency_failed")
+    detail = run["detail"] if has_cause and not run["started_at"] else ""
+    return ": ".join(filter(None, (reason, ended, last_line or detail)))
 
 
 async def rerun(client: Client, args: argparse.Namespace) -> int:

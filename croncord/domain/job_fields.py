@@ -119,7 +119,7 @@ FIELDS: Final = (
         "also run once on each matching node when its host boots",
         "where", "Also run once on a matching node when its host boots",
     ),
-    JobField("calendars", "Calendars", "--calendar", "NAME", "calendar that allows or blocks scheduled runs; repeatable"),
+    JobField("calendars", "Calendars", "--calendar", "NAME", "calendar that allows or blocks automatic runs; repeatable"),
     JobField(
         "after", "Depends on", "--after", "JOB[:success|failure|always]",
         "workflow dependency: run after each run of JOB (default: only on success); repeatable",
@@ -163,7 +163,8 @@ FIELDS: Final = (
     JobField(
         "overlap", "Concurrency policy", "--overlap", "",
         "concurrency policy: what to do when the previous run is still active", "trouble",
-        "What to do when a run is due and the previous run is still active.",
+        "What to do when a run is due and the previous run is still active. "
+        "Workflow steps and runs with parameters wait instead of being skipped.",
         (
             ("skip", "Skip the new run"), ("queue_one", "Queue one run"), ("queue_all", "Queue all runs"),
             ("replace", "Kill the previous run"), ("allow", "Run both"),

@@ -67,7 +67,8 @@ def approver(run: Run) -> str:
     """Return whose approval a run waits for."""
     assert run.approval is not None, "it was asked for"
     who = f"an {run.approval.role} of the job"
-    return f"{who} other than {run.approval.asked_by}, until {when(run.approval.until)},"
+    other = f" other than {run.approval.asked_by}" if run.approval.asked_by else ""
+    return f"{who}{other}, until {when(run.approval.until)},"
 
 
 _DUE = MappingProxyType(
@@ -205,7 +206,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
     ended = _ending(run.state, run.exit_code, run.signal)
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
-    by = "" if by_itself else f" by {actor(run.ended_by)}"
+    by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(
         at=run.finished_at,
         text=f"The run {ended}{by}{reason}{detail}.",

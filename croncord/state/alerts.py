@@ -199,7 +199,7 @@ def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> N
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
     detail = reworded(
         state.level,
-        f"{run.by or 'A user'} requested this run{values[:_DETAIL_CHARACTERS]}. The request expires at {until}.",
+        f"{run.by or 'An upstream job'} requested this run{values[:_DETAIL_CHARACTERS]}. The request expires at {until}.",
         before=f"{run.by or 'Somebody'} asked for it{values[:_DETAIL_CHARACTERS]}; it waits until {until}.",
     )
     notice = msgspec.structs.replace(_of_row(run, job, at, kind="approval"), detail=detail)
