@@ -5,6 +5,7 @@ This is `croncord.domain.outcome.group_outcome`, updated one finished run at a t
 run records per job, and a job may run on hundreds of nodes, so the result holds a short entry per node. Pure.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from typing import Final, Self
@@ -39,6 +40,9 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     """The fields of a finished run that a job's result needs."""
 
     id: str
+    flow: str
+    """Its workflow run; empty for the further nodes of a due time at feature level 1."""
+    lane: str
     state: RunState
     target: str
     shard_count: int
@@ -54,6 +58,8 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
         """Return the entry of a finished run."""
         return cls(
             id=run.id,
+            flow=run.flow if run.shard_index else run.flow_id,
+            lane=run.inherited.lane,
             state=run.state,
             target=run.target,
             shard_count=run.shard_count,
@@ -75,7 +81,7 @@ class JobResult(Value, frozen=True, kw_only=True):
     """What a job's finished runs add up to. A scope is a node if each has its own runs, else empty."""
 
     latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
-    """The runs of the newest due time: the newest one for each `Run.slot`."""
+    """The runs of the newest due time: the newest one for each workflow run and `Run.slot`."""
     conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """By scope, the newest run that succeeded or is in `TROUBLES`."""
     dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
@@ -84,24 +90,44 @@ class JobResult(Value, frozen=True, kw_only=True):
     """When the job last finished successfully on all of its nodes."""
 
     @property
+    def current(self) -> list[RunEntry]:
+        """The runs that count: of several workflow runs for one due time, those of the newest."""
+        entries = self.latest.values()
+        known = [it for it in entries if it.flow]
+        flow = max(known, key=lambda it: (it.order, it.id)).flow if known else ""
+        return [it for it in entries if it.flow in ("", flow)]
+
+    @property
     def worst(self) -> RunEntry | None:
         """The run that decides the job's state."""
-        return worst_entry(self.latest.values())
+        return worst_entry(self.current)
+
+    @property
+    def state(self) -> RunState | None:
+        """The state of the worst run; None without runs, or while a successful step lacks nodes.
+
+        A node can start an every-node step by itself, when the upstream job has finished there.
+        """
+        current = self.current
+        worst = worst_entry(current)
+        if worst is None or (worst.state is RunState.SUCCEEDED and _lacks_nodes(current)):
+            return None
+        return worst.state
 
     @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; empty without runs."""
-        return describe_runs(self.latest.values()) if self.latest else ""
+        return describe_runs(self.current) if self.latest else ""
 
     @property
     def has_problems(self) -> bool:
         """Whether any run in it failed or was dropped."""
-        entries = (*self.latest.values(), *self.conclusive.values())
+        entries = (*self.current, *self.conclusive.values())
         return bool(self.dropped) or any(it.state in TROUBLES for it in entries)
 
     def failures(self, target: Target, nodes: Mapping[str, Node]) -> list[RunEntry]:
         """Return the runs in `TROUBLES` that no success on their node has followed."""
-        found = {it.id: it for it in self.latest.values() if it.state in TROUBLES}
+        found = {it.id: it for it in self.current if it.state in TROUBLES}
         found |= {it.id: it for it in self.conclusive.values() if it.state in TROUBLES}
         scopes = ((overlap_scope(target, it.target), it) for it in found.values())
         return [it for scope, it in scopes if is_current_scope(scope, target, nodes)]
@@ -113,6 +139,13 @@ def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
         return next(iter(entries), None)
     state = worst_state(it.state for it in entries)
     return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
+
+
+def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
+    """Whether a workflow step has runs on only some of its nodes."""
+    steps = [(it.lane.partition("/")[0], it) for it in entries if it.lane]
+    nodes = Counter(path for path, _ in {(path, it.target) for path, it in steps})
+    return any(nodes[path] < it.shard_count for path, it in steps)
 
 
 def is_current_scope(scope: str, target: Target, nodes: Mapping[str, Node]) -> bool:
@@ -135,7 +168,7 @@ def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, No
         return result
     entry, scope = RunEntry.of(run), overlap_scope(target, run.target)
     conclusive, dropped = result.conclusive, result.dropped
-    latest = _with_latest(result.latest, entry, run.slot)
+    latest = _with_latest(result.latest, entry, f"{entry.flow} {run.slot}")
     if len(latest) == 1:  # once per due time, not once per node
         conclusive, dropped = (
             {key: it for key, it in entries.items() if is_current_scope(key, target, nodes)}

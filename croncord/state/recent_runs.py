@@ -52,7 +52,7 @@ class RecentRuns(NotifyTables):
         return result_of_runs(self.recent.get(job_id, ()), job.spec.target, self.nodes)
 
     def last_state(self, job_id: str) -> str | None:
-        """Return the state of `result_of(job_id).worst`, from an index."""
+        """Return `result_of(job_id).state`, from an index."""
         return self._last_state.get(job_id)
 
     def drop_recent_after(self, job_id: str, at: datetime) -> None:
@@ -103,11 +103,9 @@ class RecentRuns(NotifyTables):
         if (old := self._last_state.pop(job_id, None)) is not None:
             self.last_states[old] -= 1
         rows = self.recent.get(job_id, ())
-        if job_id not in self.results and _last_run_decides(rows):
-            state = rows[-1].state
-        elif (worst := self.result_of(job_id).worst) is not None:
-            state = worst.state
-        else:
+        is_plain = job_id not in self.results and _last_run_decides(rows)
+        state = rows[-1].state if is_plain else self.result_of(job_id).state
+        if state is None:
             return
         self._last_state[job_id] = str(state)
         self.last_states[str(state)] += 1

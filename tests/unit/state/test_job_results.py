@@ -35,7 +35,7 @@ def finished(state, target="", *, due=0, decided=0, nodes=1, **fields):
         state=state,
         target=target,
         shard_count=nodes,
-        flow=f"flow-{due}",
+        flow=fields.pop("flow", f"flow-{due}"),
         decided_at=at(due + decided),
         finished_at=at(due + decided),
         **fields,
@@ -123,6 +123,41 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
         result = with_run(result, run, EVERY_NODE, {it: node(it) for it in ("n1", "n2", "n3")})
     expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)
+
+
+def test_two_requests_for_the_same_time_do_not_add_up_to_a_success():
+    cluster = Cluster("n1", "n2")
+    cluster.add_job(target=EVERY_NODE)
+    order = [
+        ("a", "n1", FAILED),
+        ("b", "n2", FAILED),
+        ("b", "n1", SUCCEEDED),
+        ("a", "n2", SUCCEEDED),
+    ]
+    for fence, (flow, name, state) in enumerate(order):
+        run = finished(state, name, nodes=2, flow=flow, fence=fence)
+        cluster.state.close_run(msgspec.structs.replace(run, id=run_id("id-job", NOON, flow, name)))
+    assert cluster.state.last_state("id-job") == "failed"
+    assert attention(cluster) == "failed on 1 of 2 nodes"
+
+
+def test_an_every_node_step_has_not_succeeded_before_all_nodes_have_started_it():
+    cluster = Cluster("n1", "n2")
+    first = cluster.add_job("first", "@manual", target=EVERY_NODE)
+    cluster.add_job(schedule="@manual", target=EVERY_NODE, after=(Dependency(job="first"),))
+    cluster.trigger(first)
+    cluster.decide()
+    states = []
+    for upstream in cluster.claim_all():
+        cluster.finish(upstream)
+        cluster.decide()
+        finish_all(cluster)
+        states.append((cluster.state.last_state("id-job"), cluster.state.result_of("id-job").text))
+    assert states == [
+        (None, "succeeded on 1 of 2 nodes"),
+        ("succeeded", "succeeded on 2 of 2 nodes"),
+    ]
+    cluster.state.check()
 
 
 def test_a_failure_outlasts_any_number_of_skipped_runs():
