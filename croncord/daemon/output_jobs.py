@@ -62,6 +62,7 @@ class OutputParts:
             ages,
             wishes=lambda: wishes(replica.state.jobs.values()),
             stop_copying=self._replicator.drop,
+            active_runs=lambda: replica.state.open_runs.values(),  # noqa: PLW0108 - a snapshot replaces the state
         )
         self._filler = LedgerFiller(
             ledger,

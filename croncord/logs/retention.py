@@ -14,7 +14,7 @@ Everything is done in small bites between which writers go on.
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
@@ -112,6 +112,7 @@ class Retention:
         wishes: Callable[[], Wishes] = lambda: MappingProxyType({}),
         *,
         stop_copying: Callable[[LogKey], None] = lambda _: None,
+        active_runs: Callable[[], Iterable[Run]] = tuple,
     ) -> None:
         self._local = local
         self._ledger = ledger
@@ -119,6 +120,7 @@ class Retention:
         self._keep = keep or Keep()
         self._wishes = wishes
         self._stop_copying = stop_copying
+        self._active_runs = active_runs
         self._told: Wishes = {}
         """What the jobs said at the last pass."""
         self._kept: dict[str, tuple[int, int, int]] = {}
@@ -148,7 +150,17 @@ class Retention:
     def oldest(self) -> datetime:
         """Return the first instant of what any job keeps."""
         longest = max((wish.days or 0 for wish in self._wishes().values()), default=0)
-        return oldest_kept(self._clock.now(), max(self._keep.days, longest))
+        by_age = oldest_kept(self._clock.now(), max(self._keep.days, longest))
+        return min(by_age, self._needed_since())
+
+    def _active_steps(self) -> Iterator[Run]:
+        """Yield the active runs whose workflow runs must be kept: steps read their inputs from them."""
+        return (run for run in self._active_runs() if run.upstream or run.inherited.is_backfill)
+
+    def _needed_since(self) -> datetime:
+        """Return the beginning of the first day that an active workflow run needs."""
+        times = (run.nominal_time for run in self._active_steps())
+        return oldest_kept(min(times, default=self._clock.now()), 0)
 
     async def _by_age(self) -> None:
         oldest = self.oldest()
@@ -163,12 +175,12 @@ class Retention:
 
     async def _by_age_of_job(self, told: Wishes) -> None:
         """Delete what is too old for its own job, though others keep as old ones."""
-        now, longest = self._clock.now(), self.oldest()
+        now, longest, needed = self._clock.now(), self.oldest(), self._needed_since()
         jobs: Iterable[str] = told
         if longest < oldest_kept(now, self._keep.days):
             jobs = await self._local.in_thread(self._ledger.job_ids)
         for job_id in jobs:
-            oldest = oldest_kept(now, self._keep.of(told.get(job_id)).days)
+            oldest = min(needed, oldest_kept(now, self._keep.of(told.get(job_id)).days))
             if oldest <= longest or self._aged.get(job_id) == oldest:
                 continue
             where = RunFilter(job_id=job_id, until=oldest)
@@ -178,7 +190,7 @@ class Retention:
             self._aged[job_id] = oldest
             await asyncio.sleep(0)
         self._aged = {job_id: at for job_id, at in self._aged.items() if job_id in jobs}
-        await self._drop_empty_days(oldest_kept(now, self._keep.days))
+        await self._drop_empty_days(min(needed, oldest_kept(now, self._keep.days)))
 
     async def _drop_empty_days(self, before: datetime) -> None:
         disk = self._local.disk
@@ -224,7 +236,9 @@ class Retention:
         where = RunFilter(job_id=job_id, until=self._clock.now() + SOON)
         while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
             before = rows[-1].id
-            await self._delete([run for run in rows if not quota.keeps(run)])
+            if excess := [run for run in rows if not quota.keeps(run)]:
+                needed = {run.flow_id for run in self._active_steps()}
+                await self._delete([run for run in excess if run.flow_id not in needed])
             await asyncio.sleep(0)
         return quota
 

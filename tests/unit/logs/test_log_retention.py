@@ -79,6 +79,30 @@ async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, 
     assert len(list((tmp_path / "logs").glob("*-2026*"))) == 2
 
 
+@pytest.mark.parametrize(
+    ("limits", "wishes"),
+    [
+        (Keep(days=10), {}),
+        (Keep(), {"j1": model.Retention(days=10)}),
+        (Keep(runs_per_job=1), {}),
+    ],
+)
+async def test_the_upstream_run_of_a_queued_step_is_retained(store, ledger, limits, wishes):
+    older, upstream, new = row(13), row(12), row(1)
+    await keep(store, ledger, [older, upstream, new])
+    active = [msgspec.structs.replace(row(12, job="j2"), upstream=upstream.id, flow=upstream.id)]
+    retention = Retention(
+        store.local, ledger, ManualClock(NOW), limits, lambda: wishes, active_runs=lambda: active
+    )
+    await retention.apply()
+    assert kept(ledger) == [new.id, upstream.id]
+    assert store.status(LogKey(upstream.id, 1)) is not None
+    active.clear()
+    await keep(store, ledger, [row(0)])
+    await retention.apply()
+    assert upstream.id not in kept(ledger)
+
+
 async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
     mine = [row(0, minute=n, attempt=2) for n in range(30)]
     other = [row(0, job="other", minute=n) for n in range(5)]
