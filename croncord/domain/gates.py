@@ -47,7 +47,7 @@ class Gates(NamedTuple):
     overlap: Literal["policy", "queue_with_inputs", "queue", "always_queue", "own_limit"] = (
         "queue_with_inputs"
     )
-    """`queue` waits where the policy would skip; `always_queue` also where it would replace."""
+    """`queue` waits where the policy would skip; `always_queue` also never replaces or is replaced."""
     locks: Literal["one_waits", "wait"] = "wait"
     approval: Literal["required", "optional", "refused", "ignored"] = "required"
     deadline: bool = True

@@ -277,7 +277,7 @@ class Waiting:
             self._conclude(run, RunState.SKIPPED, Reason.REPLACED)
             return
         for other in beside.active:
-            if other.is_active and other.kill is None:
+            if other.is_active and other.kill is None and gates_of(other).overlap != "always_queue":
                 self._kills.append(
                     RequestKill(
                         at=self._facts.now,

@@ -62,6 +62,14 @@ async def test_a_backfill_reaches_a_slow_downstream_job_for_every_day(office, ov
     assert states(office, "load") == ["succeeded"] * 7
 
 
+async def test_a_newer_run_does_not_replace_the_steps_of_a_backfill(office):
+    await backfill_a_week(office, overlap="replace")
+    await office.start("load")
+    assert all(run.kill is None for run in office.runs("load"))
+    await office.end_all()
+    assert states(office, "load") == ["succeeded"] * 8
+
+
 async def test_canceling_a_backfill_cancels_its_queued_steps(office):
     backfill_id, _ = await backfill_a_week(office)
     other = await office.start("load", environment={"A": "1"})
