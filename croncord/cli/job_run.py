@@ -162,7 +162,7 @@ async def run_job(client: Client, args: argparse.Namespace) -> int:
     else:
         for line in _result_lines(run):
             (note if args.follow else say)(line)
-    return 0 if succeeded(run) else 1
+    return 0 if succeeded(run["outcome"]) else 1
 
 
 async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
@@ -178,7 +178,7 @@ async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
 def _result_lines(run: dict[str, Any]) -> list[str]:
     """Describe a finished run; for several nodes, name each one on which it did not succeed."""
     outcome = run["outcome"]
-    if len(outcome["runs"]) == 1:
+    if run["shard_count"] == len(outcome["runs"]) == 1:
         return [summary(run)]
     return [
         f"{words.cell(run['job'])} {outcome['summary']}.",

@@ -171,6 +171,12 @@ class GroupOutcome(NamedTuple):
         )
 
     @property
+    def status(self) -> str:
+        """The state to report: `incomplete` instead of a success while a node has no run record."""
+        lacks_records = self.state is RunState.SUCCEEDED and not self.succeeded
+        return "incomplete" if lacks_records else self.state
+
+    @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
         return describe_runs(self.runs)

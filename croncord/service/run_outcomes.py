@@ -16,8 +16,9 @@ class NodeRun(View, frozen=True, kw_only=True):
 class OutcomeView(View, frozen=True, kw_only=True):
     """The outcome of a job on all nodes for one due time. Reruns replace the runs that they repeat.
 
-    `state` is an active state until all runs have finished, and then the worst state. `run` is the ID
-    of a run with that state. `summary` is a text such as "failed on 1 of 4 nodes".
+    `state` is an active state until all runs have finished, and then the worst state. It is
+    `incomplete` if the runs succeeded but some nodes have none. `run` is the ID of the run that decides
+    the state. `summary` is a text such as "failed on 1 of 4 nodes".
     """
 
     state: str
@@ -36,7 +37,7 @@ def with_outcome(run: Json, group: GroupOutcome) -> Json:
     """Return a run record as a `RunWithOutcome`."""
     runs = sorted(group.runs, key=lambda it: it.shard_index)
     view = OutcomeView(
-        state=group.state,
+        state=group.status,
         summary=group.text,
         run=group.run.id,
         runs=[NodeRun.of(it, node=it.node or it.target or None) for it in runs],

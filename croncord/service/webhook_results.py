@@ -2,7 +2,6 @@
 
 from typing import NamedTuple
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
@@ -80,7 +79,7 @@ def webhook_result(
         _node_result(group.run),
         run=run_id,
         job=group.run.job,
-        state=workflow.state if workflow else _state(group),
+        state=workflow.state if workflow else group.status,
         ended=workflow.state != "running" if workflow else not group.is_open,
         summary=workflow.text if workflow else _summary(state, group),
         runs=[_node_result(run) for run in sorted(group.runs, key=lambda run: run.shard_index)],
@@ -98,12 +97,6 @@ def _node_result(run: Run) -> NodeResult:
         outputs=run.messages.outputs,
         metrics=run.messages.metrics,
     )
-
-
-def _state(group: GroupOutcome) -> str:
-    """Return the worst state, but not a success while the record of a node is missing."""
-    lacks_records = group.state is RunState.SUCCEEDED and not group.succeeded
-    return "incomplete" if lacks_records else group.state
 
 
 def _summary(state: ClusterState, group: GroupOutcome) -> str:

@@ -7,6 +7,7 @@ from waiting import HANG_SECONDS, eventually
 
 from croncord.cli.wait_for_workflow import _outcome_of_older_server
 from croncord.domain.lifecycle import Reason, RunState
+from croncord.service.flows import FlowService
 from croncord.state.commands import ConcludeRuns, Conclusion
 
 
@@ -68,6 +69,18 @@ def test_wait_fails_and_names_the_node_that_failed(run_with, monkeypatch, server
     assert status == 1
     assert out.startswith("rollout failed on 1 of 2 nodes.\n  n2: failed, run ")
     assert run_with("job run rollout --wait")[:2] == (0, "rollout succeeded on 2 of 2 nodes.\n")
+
+
+@pytest.mark.usefixtures("rollout")
+def test_wait_fails_if_the_record_of_a_node_is_missing(run_with, monkeypatch):
+    rows = FlowService._rows
+    monkeypatch.setattr(
+        FlowService, "_rows", lambda *args: [run for run in rows(*args) if run.target != "n2"]
+    )
+    assert run_with("job run rollout --wait", "n2")[:2] == (
+        1,
+        "rollout succeeded on 1 of 2 nodes.\n",
+    )
 
 
 @pytest.mark.usefixtures("rollout")
