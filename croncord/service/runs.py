@@ -11,7 +11,6 @@ import msgspec
 
 from croncord.domain.credentials import Scope
 from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
-from croncord.domain.outcome import event_order
 from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
@@ -121,7 +120,7 @@ class RunService:
             rows = page("others" if skipped == "none" else "all", limit + 1, cursor)
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
-        shown.sort(key=lambda run: (run.nominal_time, event_order(run)), reverse=True)
+        shown.sort(key=lambda run: (run.nominal_time, run.decided_at), reverse=True)
         told = self._progress()
         return {
             "items": [run_json(_with_progress(run, told)) for run in shown],

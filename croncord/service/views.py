@@ -127,7 +127,7 @@ class FilesView(View, frozen=True, kw_only=True):
     """So many were not kept."""
 
 
-class MessagesView(View, frozen=True, kw_only=True):
+class Messages(View, frozen=True, kw_only=True):
     """The annotations, outputs and progress that a script reported.
 
     Secrets in `outputs` are masked. `rejected_outputs` has the cause for each output that was not accepted.
@@ -262,7 +262,7 @@ class RunView(View, frozen=True, kw_only=True):
     log: LogView
     files: FilesView
     kill: KillView | None
-    messages: MessagesView
+    messages: Messages
     excerpt: str
     waits_for: str
     """Why a pending run does not run yet; told when one run is asked for."""
@@ -413,7 +413,7 @@ def run_json(
         duration_ms=ms_between(run.started_at, run.finished_at),
         log=LogView.of(log or run.log, copies=copies, confirmed_bytes=confirmed_bytes),
         files=FilesView.of(run.files),
-        messages=MessagesView.of(run.messages),
+        messages=Messages.of(run.messages),
         kill=KillView.of(run.kill) if run.kill else None,
         waits_for=waits_for,
     )

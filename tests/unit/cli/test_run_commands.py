@@ -397,7 +397,8 @@ def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
     _, shown, _ = croncord("run", "workflow", failed)
     assert r"exit 1: no \x1b disk" in shown
     lines = [line.split() for line in shown.splitlines()]
-    assert [line[:2] for line in lines[1:]] == [["load", "failed"], ["sums", "skipped"]]
+    assert [line[:2] for line in lines[1:3]] == [["load", "failed"], ["sums", "skipped"]]
+    assert shown.endswith("Workflow failed: 0 of 2 steps succeeded.\n")
     assert "cannot start: load did not succeed" in shown
     status, out, _ = croncord("run", "continue", failed, "--env", "DAY=7")
     assert (status, out.split()[:2]) == (0, ["Retrying", "load"])

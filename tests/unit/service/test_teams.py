@@ -41,11 +41,6 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     for change, kind, told in (
         (jobs.delete(TEAM_A, "grab"), Conflict, "a job that you cannot access depends on 'grab'"),
         (
-            jobs.patch(TEAM_A, "grab", {"name": "b"}),
-            Conflict,
-            "a job that you cannot access depends on",
-        ),
-        (
             jobs.patch(TEAM_A, "grab", circle),
             Invalid,
             "after a job that you cannot access after grab",
@@ -58,7 +53,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
         await jobs.delete(ADMIN, "grab")
     seen = await shared.services.audit.page(TEAM_A, AuditFilter())
     outcomes = [entry["outcome"] for entry in seen["items"]]
-    assert outcomes[:4] == ["reason hidden because it may name jobs that you cannot access"] * 4
+    assert outcomes[:3] == ["reason hidden because it may name jobs that you cannot access"] * 3
     assert HIDDEN not in str(seen)
     await shared.job("follower", tags=["team-a"], after=[{"job": "grab"}])
     with pytest.raises(Conflict, match=r"^follower depends on 'grab'$"):

@@ -336,7 +336,18 @@ async def test_lock_held_names_the_lock_and_its_holder(overlap):
     told = await reason_told(cluster, "lock_held", "locks")
     assert f"the lock db is held by run {held.id}" in told["summary"]
     waits = f"is waiting: the lock db is held by run {held.id}."
-    assert (waits in told["now"][0]["text"]) == (overlap != "skip")
+    assert waits in told["now"][0]["text"]
+
+
+async def test_outside_dates_names_the_date_that_stopped_a_step():
+    cluster = Inquiry()
+    cluster.add_job("first", "1 12 * * *")
+    cluster.add_job("job", "@manual", after=(Dependency(job="first"),), end_at=at(30))
+    cluster.run_until(at(60))
+    cluster.finish(*cluster.claim_all())
+    cluster.decide()
+    told = await reason_told(cluster, "outside_dates", "start_at and end_at")
+    assert "(end_at) has passed" in told["summary"]
 
 
 async def test_dependency_failed_names_the_run_that_failed():

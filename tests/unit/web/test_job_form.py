@@ -66,6 +66,7 @@ FULL = {
         "cpu_percent": 150,
     },
     "approver": "admin",
+    "approve_in_workflow": True,
     "umask": "027",
     "nice": 5,
     "ionice": "best-effort:6",

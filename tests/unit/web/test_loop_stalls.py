@@ -33,7 +33,7 @@ QUERIES = {
     "/api/v1/runs": ["", "skipped=series", "state=pending"],
     "/api/v1/audit": ["", "by=absent", "format=csv", "format=ndjson&by=absent"],
 }
-NOT_FOUND = {"/api/v1/started/{job_id}/{run_id}/{proof}", "/api/v1/runs/{run}/files/{path}"}
+NOT_FOUND = ("/api/v1/started/", "/api/v1/ping/", "/api/v1/runs/{run}/files/{path}")
 """These get made-up names; their cost does not depend on the size of the state."""
 JOB = {"name": "new", "script": "true"}
 VALIDATIONS = {
@@ -101,10 +101,10 @@ def no_garbage_collection():
 def requests(run_id):
     """Yield name, method, path, role, body and expected status of each request."""
     parts = {"name": "n1", "job": "job-0", "run": run_id, "flow": run_id, "calendar": "never"}
-    parts |= {"job_id": "a", "run_id": "b", "proof": "c", "path": "d"}
+    parts |= {"job_id": "a", "run_id": "b", "proof": "c", "path": "d", "key": "e", "event": "start"}
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
-            status = 404 if endpoint.path in NOT_FOUND else 200
+            status = 404 if endpoint.path.startswith(NOT_FOUND) else 200
             for role in ("viewer", "team") if endpoint.role == "viewer" else ("admin",):
                 for query in QUERIES.get(endpoint.path, [""]):
                     path = f"{endpoint.path.format(**parts)}?{query}"
