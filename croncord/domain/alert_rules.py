@@ -114,6 +114,8 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
     """Whether a repeating skip means that work is not being done."""
     if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
         return True
+    if run.reason is Reason.REPLACED:  # its successor waits for the lock from the end of the queue
+        return run.state is RunState.SKIPPED and bool(run.locks)
     scope = overlap_scope(job.spec.target, run.target)
     return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL) and any(
         other.is_open

@@ -60,6 +60,16 @@ def test_alerts_for_three_dropped_runs_and_again_after_a_success(trigger, state,
     assert job.id not in cluster.state.watches
 
 
+@pytest.mark.parametrize(("locks", "kinds"), [((), []), (("db",), ["missed"])])
+def test_scheduled_runs_that_are_replaced_while_they_wait_for_a_lock_send_one_alert(locks, kinds):
+    cluster = AlertCluster()
+    job = cluster.add_job("load", "@manual")
+    for _ in range(3):
+        cluster.record(job, "skipped", Reason.REPLACED, trigger=SCHEDULE, locks=locks)
+        cluster.wait(1)
+    assert cluster.kinds() == kinds
+
+
 def test_skipped_runs_send_no_alert_below_feature_level_4():
     cluster = AlertCluster()
     cluster.state.level = 3
