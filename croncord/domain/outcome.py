@@ -58,10 +58,16 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
     An active run always counts: it can still do its work with the inputs from before the rerun.
     """
     ordered = sorted(runs, key=event_order)
-    newest = {run.id for run in _newest(ordered)}
-    stale = _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
-    current = {run.id for run in _newest([run for run in ordered if run.id not in stale])}
+    outdated = outdated_runs(ordered)
+    current = {run.id for run in _newest([run for run in ordered if run.id not in outdated])}
     return [run for run in ordered if run.is_open or run.id in current]
+
+
+def outdated_runs(runs: Iterable[Run]) -> set[str]:
+    """Return the ids of the runs whose inputs come from a run that a rerun has superseded."""
+    ordered = sorted(runs, key=event_order)
+    newest = {run.id for run in _newest(ordered)}
+    return _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
 
 
 def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:

@@ -18,6 +18,7 @@ from croncord.domain.outcome import (
     current_runs,
     event_order,
     group_outcome,
+    outdated_runs,
     workflow_outcome,
 )
 from croncord.domain.preview import iso_utc
@@ -300,8 +301,15 @@ class FlowService:
         inherited, ends = NOTHING_INHERITED, None
         if agreed.level >= 4:
             inherited = _inherited(run, values, given, caller)
+            rows = self._rows(agreed, run.flow_id)
+            is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in agreed.keys
+            if not is_known and run.id in outdated_runs(rows):
+                raise Conflict(
+                    "cannot repeat this run because an earlier step has been repeated since",
+                    hint="Open the workflow and choose one of its current runs.",
+                )
             if run.flow_id not in agreed.flows:
-                ends = _ends(agreed, self._rows(agreed, run.flow_id))
+                ends = _ends(agreed, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
                 at=at,

@@ -171,6 +171,27 @@ def reopen(state: ClusterState, job: Job, run: Run) -> None:
     state.flows[run.flow_id] = msgspec.structs.replace(flow, ends=ends, decided=decided)
 
 
+def detach_superseded(state: ClusterState, job: Job, run: Run) -> None:
+    """Keep the active runs downstream of a repeated run from starting steps with outdated inputs."""
+    following = _lanes_after(state, job, run.slot)
+    for other in [*state.runs_of_flow(run.flow_id)]:
+        if other.job_id in following and _is_in(other.slot, following[other.job_id]):
+            state.put_run(msgspec.structs.replace(other, fire_dependents=False))
+
+
+def is_being_repeated(state: ClusterState, run: Run) -> bool:
+    """Whether an active run repeats the same step as this new run, or will lead to that step."""
+    active = state.runs_of_flow(run.flow_id)
+    if any(it.job_id == run.job_id and slots_overlap(it.slot, run.slot) for it in active):
+        return True
+    for job_id, slot in {(it.job_id, it.slot) for it in active if it.fire_dependents}:
+        job = state.jobs.get(job_id)
+        lanes = _lanes_after(state, job, slot).get(run.job_id) if job else None
+        if lanes and _is_in(run.slot, lanes):
+            return True
+    return False
+
+
 def _lanes_after(state: ClusterState, job: Job, slot: str) -> dict[str, set[str]]:
     """Return the ids of all downstream jobs, each with the lanes that a run in this slot leads to."""
     found: dict[str, set[str]] = {}

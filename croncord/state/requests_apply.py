@@ -12,7 +12,7 @@ from croncord.state.endings import file_runs
 from croncord.state.flow_commands import ContinueFlow
 from croncord.state.inheritance import as_first_step
 from croncord.state.job_addresses_apply import use_job_address
-from croncord.state.joins import remember, reopen
+from croncord.state.joins import detach_superseded, is_being_repeated, remember, reopen
 from croncord.state.starting import admit, as_later, has_many_later, is_queue_full, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -111,6 +111,13 @@ def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
     run = _repetition(state, job, command, new_id)
     if refusal := _refusal(state, job, run):
         return refusal
+    if state.level >= 4 and (run.upstream or state.jobs_after(job.name)):
+        if is_being_repeated(state, run):
+            return refuse(
+                "conflict",
+                "this step or an earlier one is already being repeated; wait for it, or kill it",
+            )
+        detach_superseded(state, job, run)
     if command.ends is not None and command.flow not in state.flows:
         remember(state, command.flow, command.ends)
     reopen(state, job, run)

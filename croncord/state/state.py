@@ -8,6 +8,7 @@ together and knows no command; what commands mean is in `jobs_apply`, `runs_appl
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, TypeVar
 
@@ -227,8 +228,8 @@ class ClusterState(RecentRuns):
         return list(self._by_node)
 
     def queued_runs(self) -> list[Run]:
-        """Pending runs without a node, oldest nominal time first."""
-        return [self._queued[run_id] for run_id in sorted(self._queued)]
+        """Pending runs without a node, oldest nominal time first, then in the order of creation."""
+        return sorted(self._queued.values(), key=attrgetter("nominal_time", "decided_at", "id"))
 
     def run(self, run_id: str) -> Run | None:
         """Return a run that is open, lost, or among the last of its job."""
