@@ -49,6 +49,21 @@ def a_join_waits_for_every_lane_and_follows_a_rerun() -> Scene:
 
 
 @scene
+def a_rerun_detaches_the_active_steps_after_it() -> Scene:
+    """They start no further step. A second rerun is refused while the first is active."""
+    cluster = Scene()
+    cluster.run(cluster.job("a"))
+    cluster.job("b", after=_after("a"))
+    cluster.job("c", after=_after("b"))
+    first = _end(cluster, "a")
+    fields = {"job_id": first.job_id, "flow": first.flow_id, "nominal_time": first.nominal_time}
+    cluster.do(ContinueFlow, failed_run=first.id, rerun_id="rerun", **fields)
+    cluster.do(ContinueFlow, failed_run=first.id, rerun_id="again", **fields)
+    _end(cluster, "b")
+    return cluster
+
+
+@scene
 def steps_inherit_given_values_and_wait_for_approval() -> Scene:
     """A secret reaches only a job without other tags. Dependents follow a rename."""
     cluster = Scene()

@@ -1,0 +1,78 @@
+"""Planted bugs that show work as succeeded, or drop it in silence. The checker must find each."""
+
+from msgspec import structs
+
+from croncord.domain import alert_rules, job_result, outcome
+from croncord.domain.lifecycle import Reason
+from croncord.scheduler import lock_queue, pending_runs, ticks
+from croncord.service.flows import FlowService
+from croncord.service.run_request import RunRequest
+from croncord.state import requests_apply
+from croncord.state.state import ClusterState
+
+
+def job_state_is_that_of_one_node(patch) -> None:
+    """The run with the highest ID stands for all nodes."""
+    patch(job_result, "worst_entry", lambda runs: max(runs, key=lambda it: it.id, default=None))
+
+
+def wait_result_is_that_of_one_node(patch) -> None:
+    """A caller who waits gets the result of the run in the answer."""
+
+    def group(self, run_id):
+        run = self._row(self._state_client.state, run_id)
+        return outcome.group_outcome([structs.replace(run, shard_count=1)])
+
+    patch(FlowService, "group", group)
+
+
+def workflow_succeeds_with_steps_missing(patch) -> None:
+    """A workflow run has succeeded if nothing is active and nothing failed."""
+    state = outcome.WorkflowOutcome.state.fget
+    lenient = property(lambda self: state(self).replace("incomplete", "succeeded"))
+    patch(outcome.WorkflowOutcome, "state", lenient)
+
+
+def backfill_steps_are_skipped_as_overlap(patch) -> None:
+    """The steps that follow a backfill are skipped like scheduled runs."""
+    queues = pending_runs.queues
+    patch(pending_runs, "queues", lambda run: queues(run) and not run.inherited.is_backfill)
+    _without_alert(patch, lambda run: run.reason is Reason.OVERLAP and run.inherited.is_backfill)
+
+
+def held_lock_skips_scheduled_run(patch) -> None:
+    """Of two jobs with the same lock and schedule, the same one is skipped every time."""
+    patch(ticks._Ticking, "_has_lock_waiter", lambda *_arguments, **_named: True)
+    _without_alert(patch, lambda run: run.reason is Reason.LOCK_HELD)
+
+
+def rerun_loses_upstream_outputs(patch) -> None:
+    """A rerun does not know the runs that the original run followed."""
+    repetition = requests_apply._repetition
+
+    def forgetful(state, job, command, new_id):
+        run = repetition(state, job, command, new_id)
+        return structs.replace(run, upstream="", joined=()) if command.rerun_id else run
+
+    patch(requests_apply, "_repetition", forgetful)
+
+
+def reused_key_returns_other_request(patch) -> None:
+    """All requests with one idempotency key count as the same request."""
+    patch(RunRequest, "digests", lambda *_arguments: ["same"])
+
+
+def locks_are_ignored(patch) -> None:
+    """A run starts although another run holds its lock."""
+    patch(lock_queue.LockQueue, "blocker", lambda *_arguments: "")
+    patch(ClusterState, "lock_blocker", lambda *_arguments: "")
+
+
+def dropped_request_is_not_notified(patch) -> None:
+    """A manual run that is skipped or replaced causes no alert."""
+    _without_alert(patch, lambda run: run.trigger == "manual")
+
+
+def _without_alert(patch, is_silent) -> None:
+    is_dropped = alert_rules._is_dropped
+    patch(alert_rules, "_is_dropped", lambda run: is_dropped(run) and not is_silent(run))
