@@ -401,4 +401,4 @@ def skipped_ticks_leave_no_row(patch: Patch) -> None:
 @bug("ghost")
 def pause_is_not_seen_by_decisions_under_way(patch: Patch) -> None:
     """A decision made before a pause still launches after it. Ours once: seeds 2, 6, 22."""
-    patch(runs_apply, "_is_overtaken", lambda *_arguments: False)
+    patch(runs_apply, "stopping_pause", lambda *_arguments, **_named: None)

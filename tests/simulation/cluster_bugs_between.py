@@ -11,7 +11,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.logs.ledger_fill import LedgerFiller
 from croncord.node import agent
 from croncord.scheduler import lock_queue, pending_runs, ticks
-from croncord.state import dependents, endings, nodes_apply, runs_apply
+from croncord.state import dependents, endings, nodes_apply, requests_apply, runs_apply
 from croncord.state.commands import TriggerRun
 from croncord.state.state import ClusterState
 
@@ -59,7 +59,12 @@ def dependents_of_a_lost_run_are_forgotten(patch: Patch) -> None:
 @bug("after", "unexplained")
 def success_is_taken_for_always(patch: Patch) -> None:
     """Jobs that wait for a success run after a failure too."""
-    patch(dependents, "_FAILURES", frozenset({RunState.KILLED}))
+    result_of = dependents.result_of
+
+    def lenient(run):
+        return "success" if run.state is RunState.FAILED else result_of(run)
+
+    patch(dependents, "result_of", lenient)
 
 
 @bug("double", "extra", "inconsistent")
@@ -102,7 +107,7 @@ def an_idempotency_key_is_forgotten(patch: Patch) -> None:
 
     def forgetful(state, command):
         state.keys.pop(f"{command.job_id}/{command.idempotency_key}", None)
-        return runs_apply.trigger_run(state, command)
+        return requests_apply.trigger_run(state, command)
 
     handle(patch, TriggerRun, forgetful)
 

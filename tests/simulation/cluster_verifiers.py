@@ -35,6 +35,7 @@ from cluster_world import Violation
 from cluster_world import later_than as _later_than
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.model import JobSpec
 from croncord.domain.run import Run
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, encode_command
 
@@ -218,7 +219,7 @@ def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0
             return "nothing else was open"
         case Reason.QUEUE_FULL if not lane and not same:
             return "nothing waited"
-        case Reason.REPLACED if not any(other.id > row.id for other in lane):
+        case Reason.REPLACED if not any(_recency(other) >= _recency(row) for other in lane):
             return "nothing newer waited"
         case Reason.PAUSED if not (verdict.paused or isinstance(command, PauseJob)):
             return "the job was not paused"
@@ -238,13 +239,41 @@ def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0
             return "nodes match"
         case Reason.NO_CAPACITY if not is_limited(story):
             return "there is no limit"
-        case Reason.CALENDAR if not spec.calendars:
+        case Reason.CALENDAR if not any(it.calendars for it in _gating_specs(story, row)):
             return "it has no calendar"
+        case Reason.OUTSIDE_DATES if not any(
+            _is_outside_dates(it, verdict.at) for it in _gating_specs(story, row)
+        ):
+            return "it was within its dates"
         case Reason.LOCK_HELD if not spec.locks:
             return "it needs no lock"
+        case Reason.LOCK_HELD if not is_tick(row) or not (lane or same):
+            return "it was to wait for the lock"
+        case Reason.OVERLAP if row.trigger is Trigger.AFTER:
+            return "a workflow step waits for its turn"
         case Reason.DEPENDENCY_FAILED if not row.upstream:
             return "it follows from nothing"
     return ""
+
+
+def _recency(run: Run) -> tuple[datetime, datetime]:
+    return run.nominal_time, run.decided_at
+
+
+def _gating_specs(story, run: Run) -> list[JobSpec]:
+    """Return the definitions that can stop a run: a step that waits follows edits of its job."""
+    account = story.world.account
+    if run.trigger is not Trigger.AFTER:
+        return [account.definition_of(run)]
+    return [
+        job.spec
+        for (job_id, version), job in account.definitions.items()
+        if job_id == run.job_id and version >= run.job_version
+    ]
+
+
+def _is_outside_dates(spec: JobSpec, at: datetime) -> bool:
+    return at < (spec.start_at or at) or (spec.end_at is not None and at >= spec.end_at)
 
 
 def _catches_all(misfire) -> bool:
