@@ -86,10 +86,11 @@ def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
     decide = ticks._Ticking._decide_tick
 
     def hasty(self, tick, launched):
-        calendars = self._calendars
-        self._calendars = () if self._lateness.is_late(tick) else calendars
+        job = self._job
+        if self._lateness.is_late(tick):
+            self._job = structs.replace(job, spec=structs.replace(job.spec, calendars=()))
         yield from decide(self, tick, launched)
-        self._calendars = calendars
+        self._job = job
 
     patch(ticks._Ticking, "_decide_tick", hasty)
 

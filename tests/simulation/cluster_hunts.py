@@ -118,6 +118,13 @@ HUNTS: Mapping[str, Hunt] = {
         },
         {"trigger": 1},
     ),
+    "pause_is_not_seen_by_decisions_under_way": Hunt(
+        frozenset({"chaos"}),
+        {**_OFTEN, "schedule": (("@every 2s",),), "overlap": ("allow",), "target": (Target(),)},
+        {"pause": 1, "resume": 1},
+        people_pause_seconds=0.5,
+        fault_seconds=30.0,
+    ),
     "what_left_no_trace_before_a_power_cut_never_began": Hunt(
         frozenset({"crash"}),
         {**_OFTEN, "script": ("play 20.0 0 0",), "overlap": ("allow",)},
