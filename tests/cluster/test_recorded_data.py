@@ -34,6 +34,8 @@ REWORDED = {
     "mends works again": "mends recovered",
 }
 """Old and present wording of `text` fields. They are not stored: a node words them for each response."""
+CORRECTED = {"mends": {"state": "succeeded"}, "joins": {"state": "succeeded"}}
+"""These jobs succeeded after a resume. Earlier releases could show the run before it, by its id."""
 
 
 def recorded(release) -> dict:
@@ -73,6 +75,8 @@ def kept(told: dict, left_out: Collection[str]) -> dict:
     asked = dict(told["asked"])
     for path, names in (("/api/v1/jobs?limit=500", "name"), ("/api/v1/runs?limit=500", "job")):
         items = [item for item in asked[path]["items"] if item[names] not in left_out]
+        if names == "name":
+            items = [item | CORRECTED.get(item["name"], {}) for item in items]
         asked[path] = {"items": [{**item, "last_run": None} for item in items]}
     return {"asked": asked, "outputs": told["outputs"]}
 

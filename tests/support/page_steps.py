@@ -73,6 +73,9 @@ class Player:
     async def _tick(self, label):
         await self._labelled(label).check()
 
+    async def _untick(self, label):
+        await self._labelled(label).uncheck()
+
     async def _fill(self, what):
         label, _, text = what.partition(": ")
         await self._labelled(label).fill(text)
