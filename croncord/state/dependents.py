@@ -37,7 +37,8 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         row = msgspec.structs.replace(
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
-        if state.level >= 4 and ended.target and _runs_on_same_nodes(upstream, job):
+        is_handler = wanted == {"failure"}  # such as a rollback, which concerns all nodes
+        if state.level >= 4 and not is_handler and ended.target and _has_same_nodes(upstream, job):
             row = msgspec.structs.replace(
                 row,
                 target=ended.target,
@@ -47,7 +48,7 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         yield from decide_step(state, job, row, starts=starts)
 
 
-def _runs_on_same_nodes(upstream: Job, job: Job) -> bool:
+def _has_same_nodes(upstream: Job, job: Job) -> bool:
     """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
     first, second = upstream.spec.target, job.spec.target
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)

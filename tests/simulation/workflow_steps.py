@@ -100,9 +100,10 @@ def _starting_sets(job: JobDefinition, upstream: JobDefinition, groups: list[Gro
     """Return the upstream processes for each time that a job with `after_mode` any has to run.
 
     Each process starts the job, except that between every-node jobs with the same nodes each node
-    continues by itself.
+    continues by itself. A failure handler does not.
     """
-    if job.is_every_node and job.targets == upstream.targets:
+    is_handler = job.after[upstream.name] == "failure"
+    if job.is_every_node and job.targets == upstream.targets and not is_handler:
         return groups
     return [[each] for group in groups for each in group]
 

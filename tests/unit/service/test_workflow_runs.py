@@ -234,6 +234,16 @@ async def test_each_node_continues_with_its_own_next_step(office):
     assert (await office.outcome(run))[0] == "succeeded"
 
 
+async def test_an_every_node_failure_handler_runs_on_all_nodes_after_one_failure(office):
+    await office.job("install", target=EVERY_NODE)
+    await office.job("roll-back", target=EVERY_NODE, after=after("install", on="failure"))
+    await office.start("install")
+    await office.end("install", "failed", on="n2")
+    await office.end_all()
+    assert sorted(run.node for run in office.runs("roll-back")) == ["n1", "n2", "n3"]
+    assert (await office.services.jobs.get(ADMIN, "roll-back"))["state"] == "succeeded"
+
+
 # Rerun
 
 
