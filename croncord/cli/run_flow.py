@@ -175,4 +175,9 @@ async def continue_flow(client: Client, args: argparse.Namespace) -> int:
     message = (
         f"Retrying {words.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
     )
+    if run["finished_at"]:
+        message = (
+            f"The retry of this run is run {run['id']}, which has already finished: {run['state']}. "
+            f"To repeat it, run `croncord run rerun {run['id']}`."
+        )
     return await report_retry(client, args, run, message)

@@ -48,6 +48,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     shard_count: int
     nominal_time: datetime
     decided_at: datetime
+    generation: int
     is_rerun: bool
     fence: int
     finished_at: datetime | None
@@ -65,6 +66,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
             shard_count=run.shard_count,
             nominal_time=run.nominal_time,
             decided_at=run.decided_at,
+            generation=run.inherited.generation,
             is_rerun=bool(run.rerun_of),
             fence=run.fence,
             finished_at=run.finished_at,
@@ -75,6 +77,12 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     def order(self) -> tuple[datetime, datetime, bool, int]:
         """Sort key: by due time, then in the order of events."""
         return self.nominal_time, self.decided_at, self.is_rerun, self.fence
+
+    def supersedes(self, other: Self) -> bool:
+        """Whether this run is the newer one. Within a workflow run, that does not depend on clocks."""
+        if self.flow == other.flow and self.generation != other.generation:
+            return self.generation > other.generation
+        return self.order > other.order
 
 
 class JobResult(Value, frozen=True, kw_only=True):
@@ -207,7 +215,12 @@ def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, slot: str) -> dic
         return {slot: entry}
     if other.nominal_time > entry.nominal_time:
         return latest
-    same = [it for it in latest if slots_overlap(it, slot)]
+    same = [
+        key
+        for key, it in latest.items()
+        # A step from below feature level 4 has no lane, and its rerun has one.
+        if slots_overlap(key, slot) or (entry.lane and not it.lane and it.flow == entry.flow)
+    ]
     return _with_newer(latest, slot, entry, replaces=same)
 
 
@@ -216,7 +229,7 @@ def _with_newer(
 ) -> dict[str, RunEntry]:
     """Store the entry in place of those under `key` and `replaces`, unless one of them is newer."""
     rivals = {it for it in (key, *replaces) if it in entries}
-    if any(entries[it].id != entry.id and entries[it].order > entry.order for it in rivals):
+    if any(entries[it].id != entry.id and entries[it].supersedes(entry) for it in rivals):
         return entries
     changed = entries | {key: entry}
     for it in rivals - {key}:

@@ -57,7 +57,7 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
 
     An active run always counts: it can still do its work with the inputs from before the rerun.
     """
-    ordered = sorted(runs, key=event_order)
+    ordered = _by_generation(runs)
     outdated = outdated_runs(ordered)
     current = {run.id for run in _newest([run for run in ordered if run.id not in outdated])}
     return [run for run in ordered if run.is_open or run.id in current]
@@ -65,7 +65,7 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
 
 def outdated_runs(runs: Iterable[Run]) -> set[str]:
     """Return the ids of the runs whose inputs come from a run that a rerun has superseded."""
-    ordered = sorted(runs, key=event_order)
+    ordered = _by_generation(runs)
     newest = {run.id for run in _newest(ordered)}
     return _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
 
@@ -85,8 +85,19 @@ def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
     return found
 
 
+def _by_generation(runs: Iterable[Run]) -> list[Run]:
+    return sorted(runs, key=lambda run: (run.inherited.generation, event_order(run)))
+
+
 def _newest(ordered: Sequence[Run]) -> list[Run]:
-    return newest_in_slots(ordered, lambda run: f"{run.job_id} {run.flow_id} {run.slot}")
+    known = {run.id for run in ordered}
+
+    def slot_of(run: Run) -> str:
+        # Steps from below feature level 4 have no lane; their upstream run tells their paths apart.
+        has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
+        return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
+
+    return newest_in_slots(ordered, slot_of)
 
 
 def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
@@ -190,7 +201,10 @@ class GroupOutcome(NamedTuple):
 
 def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
     """Return the outcome of one or more runs of one job."""
-    current = current_runs(runs)
+    return _group(current_runs(runs))
+
+
+def _group(current: Sequence[Run]) -> GroupOutcome:
     return GroupOutcome(min(reversed(current), key=_severity), tuple(current))
 
 
@@ -235,6 +249,12 @@ class WorkflowOutcome(NamedTuple):
         spare = len(self.steps) - len(needed)
         return f"{text}, {spare} not needed" if spare else text
 
+    def text_for(self, visible: Iterable[StepOutcome]) -> str:
+        """Return the text for a user who may see only these steps."""
+        shown = WorkflowOutcome(tuple(visible))
+        is_misleading = shown.state != self.state
+        return shown.text + ("; you cannot access the other steps" if is_misleading else "")
+
 
 def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> WorkflowOutcome:
     """Return the outcome of a workflow run from its runs and, by id, the jobs that can be its steps."""
@@ -251,7 +271,7 @@ def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> Workflow
     for job_id in TopologicalSorter({**dict.fromkeys(by_job, ()), **graph}).static_order():
         job = jobs.get(job_id)
         if job_id in by_job:
-            step = _step_with_runs(job, group_outcome(by_job[job_id]), by_name)
+            step = _step_with_runs(job, _group(by_job[job_id]), by_name)
         else:
             step = _step_without_run(jobs[job_id], by_name)
         steps.append(step)
@@ -290,7 +310,7 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
             return step("not_run", f"{_names(absent)} did not run")
     if active:
         return step("open", f"waiting for {_names(active)}")
-    if any(_had_to_start(job, wanted[name], earlier[name]) for name in results):
+    if any(_starts(wanted[name], result) for name, result in results.items()):
         return step("not_run", "no run record")
     if text := _did_not_run(results, *_ABSENT):
         # A failure handler is not missing: the step that it guards did not fail.
@@ -302,13 +322,8 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
 _ABSENT: Final = ("skipped", "not_run")
 
 
-def _had_to_start(job: Job, wanted: Collection[str], upstream: StepOutcome) -> bool:
-    """Whether the job's condition was met, and the job surely had that dependency then."""
-    if upstream.group is None or upstream.result not in ("success", "failure"):
-        return False
-    ended_at = upstream.group.run.finished_at or upstream.group.run.decided_at
-    is_sure = job.updated_at <= ended_at or job.spec.after_mode == "all"
-    return is_sure and ("always" in wanted or upstream.result in wanted)
+def _starts(wanted: Collection[str], result: StepResult) -> bool:
+    return result in ("success", "failure") and ("always" in wanted or result in wanted)
 
 
 def conditions(job: Job) -> dict[str, set[str]]:

@@ -157,10 +157,14 @@ class Inherited(Value, frozen=True, kw_only=True):
 
     values: dict[str, str] = msgspec.field(default_factory=dict)
     """The parameters that the workflow run was given, also those that only a later step declares."""
+    generation: int = 0
+    """Higher after each rerun in the workflow run. Unlike a timestamp, it survives a clock change."""
+    changed_in: dict[str, int] = msgspec.field(default_factory=dict)
+    """For each of the `values` that a rerun changed, the generation of that rerun."""
     secrets: tuple[GivenSecret, ...] = ()
     given: GivenFiles | None = None
     withheld: tuple[str, ...] = ()
-    """The secret and file parameters that were not passed on to a job with other tags."""
+    """The secret and file parameters that an earlier step could not pass on."""
     lane: str = ""
     """The path that led to this run, as `DIGEST OF THE JOBS/NODE/NODE`: a job can run several times
     in one workflow run. A rerun of any step on that path leads to a run in the same lane."""
@@ -313,6 +317,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
     run: str
     slot: str = ""
     result: Literal["success", "failure", "skipped"]
+    generation: int = 0
     decided_at: datetime | None = None
 
 
@@ -325,6 +330,8 @@ class FlowEnd(Value, frozen=True, kw_only=True):
     """Targets whose last run did not succeed, with that run; an empty one for any node."""
     steps: Annotated[tuple[StepEnd, ...], since(4)] = ()
     """The newest run of each slot. Replaces `failed`."""
+    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
+    """What those runs pass on."""
 
 
 class Flow(Value, frozen=True, kw_only=True):

@@ -77,7 +77,7 @@ _DUE = MappingProxyType(
         Trigger.CATCH_UP: "The run could not start on time; it was scheduled",
         Trigger.EVERY_NODE: "The run was scheduled on every matching node",
         Trigger.BACKFILL: "A backfill requested the run for a past scheduled time",
-        Trigger.AFTER: "An upstream job finished",
+        Trigger.AFTER: "The run is a step of a workflow run that was due",
         Trigger.MANUAL: "The run was started manually",
         Trigger.RETRY: "A retry was due",
         Trigger.ELSEWHERE: "The job ran outside the cluster",

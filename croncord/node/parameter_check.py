@@ -72,7 +72,10 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
     if parameter.kind == "file" and text:
         raise ValueError("must be an uploaded file")
     if name in run.inherited.withheld and not has_file and text == parameter.usual_value:
-        raise ValueError("was not passed on, because this job shares no tag with an upstream job")
+        raise ValueError(
+            "was not passed on: this job shares no tag with an upstream job, or a retry replaced "
+            "only some of the input files"
+        )
     accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
     offered = _inherited_kind(run, name) or accepted
     if offered != accepted and not has_file and text == parameter.usual_value:

@@ -195,9 +195,7 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
         return f"The run {what}."
     origin = state.jobs[cause.job_id]
     # Accounts that are limited to tags must not learn the names of other teams' jobs.
-    is_visible = {*job.spec.tags} <= {*origin.spec.tags} or any(
-        entry.job == origin.name for entry in job.spec.after
-    )
+    is_visible = {*job.spec.tags} <= {*origin.spec.tags}
     step = f"the earlier step {origin.name}" if is_visible else "an earlier step"
     return f"The job has not run, because {step} {what}."
 

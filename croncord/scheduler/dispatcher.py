@@ -66,6 +66,7 @@ class Dispatcher:
         self._set_back_at: datetime | None = None
         self._postponed: frozenset[str] = frozenset()
         self._postponed_until = 0.0
+        self._without_node_since: Mapping[str, datetime] = {}
 
     async def run(self) -> None:
         """Decide for ever; cancel to stop."""
@@ -104,6 +105,7 @@ class Dispatcher:
     async def _decide(self, status: ReplicaStatus) -> float:
         """Propose everything that can be decided now; returns seconds until the next look."""
         if self._term != status.term:
+            self._without_node_since = {}
             self._elected_at = self._clock.monotonic()
             self._elected_boottime = self._clock.machine.boottime()
             await self._replica.barrier()
@@ -118,6 +120,7 @@ class Dispatcher:
             self._postponed = frozenset()
         facts = self._facts(status)
         decided = plan(state, facts, self._limits)
+        self._without_node_since = decided.without_node_since
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
             self._looked_into, self._set_back_at = occasion, None
         self._postpone(decided.failures)
@@ -192,6 +195,7 @@ class Dispatcher:
             set_back_at=self._set_back_at,
             knows_time=self._clock.is_settled,
             postponed=self._postponed,
+            without_node_since=self._without_node_since,
         )
 
     def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:

@@ -107,6 +107,7 @@ class Waiting:
         self._conclusions: list[Conclusion] = []
         self._begun: list[str] = []
         self.wake_at: datetime | None = None
+        self.without_node_since: dict[str, datetime] = {}
 
     def commands(self) -> list[AnyCommand]:
         """Return what to propose, and note when to look again."""
@@ -311,10 +312,18 @@ class Waiting:
                     replicas=placed.replicas,
                 )
             )
-        elif run.trigger is not Trigger.BACKFILL and self._facts.now > run.due_at + timedelta(
-            seconds=job.spec.misfire.window_seconds
-        ):
-            self._conclude(run, RunState.MISSED, placed)
+        elif run.trigger is not Trigger.BACKFILL:
+            window = timedelta(seconds=job.spec.misfire.window_seconds)
+            if self._facts.now > self._needs_node_since(run) + window:
+                self._conclude(run, RunState.MISSED, placed)
+
+    def _needs_node_since(self, run: Run) -> datetime:
+        """Return the start of the misfire window, which leaves out the time spent in a queue."""
+        if not (queues(run) or run.locks):
+            return run.due_at
+        since = self._facts.without_node_since.get(run.id, self._facts.now)
+        self.without_node_since[run.id] = since
+        return since
 
     def _conclude(self, run: Run, state: RunState, reason: Reason, detail: str = "") -> None:
         conclusion = Conclusion(

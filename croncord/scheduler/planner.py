@@ -47,6 +47,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     wake_at: datetime
     failures: dict[str, str] = {}
     """Why a job's ticks cannot be computed, by job id."""
+    without_node_since: dict[str, datetime] = {}
+    """For the next plan; see `PlannerInput`."""
 
 
 def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> Plan:
@@ -82,7 +84,12 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         wakes.append(due.wake_at)
         failures = due.failures
     wake_at = min(at for at in wakes if at is not None)
-    return Plan(commands=tuple(commands), wake_at=wake_at, failures=failures)
+    return Plan(
+        commands=tuple(commands),
+        wake_at=wake_at,
+        failures=failures,
+        without_node_since=waiting.without_node_since,
+    )
 
 
 def _horizon(

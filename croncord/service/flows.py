@@ -3,6 +3,7 @@
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from datetime import datetime
 from statistics import median
 from typing import Any, Final, NamedTuple
 
@@ -40,6 +41,7 @@ from croncord.service.state_client import StateClient
 from croncord.service.views import Json, RunView, Time, View, run_json
 from croncord.state.commands import TriggerRun
 from croncord.state.flow_commands import ContinueFlow
+from croncord.state.inheritance import private_names
 from croncord.state.joins import joins_after, with_end
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
@@ -149,12 +151,11 @@ class FlowService:
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 part["text"] = self._waits(agreed, caller, waiting)
             parts.append(part | {"usual_ms": _usual_ms(recent.get(step.job_id, []))})
-        hidden = "" if shown.state == whole.state else "; you cannot access the other steps"
         return {
             "flow": asked.flow_id,
             "state": "failed" if whole.state == "incomplete" else whole.state,
             "outcome": whole.state,
-            "summary": shown.text + hidden,
+            "summary": whole.text_for(shown.steps),
             "nominal_time": iso_utc(asked.nominal_time),
             "parts": parts,
             "is_more": len(rows) > ROWS_MAX,
@@ -209,10 +210,7 @@ class FlowService:
                 hint=hint,
             )
         if run.target and run.target not in self._state_client.state.nodes:
-            raise Conflict(
-                f"node {run.target} is no longer in the cluster",
-                hint="Retry the workflow from a later step.",
-            )
+            raise _node_is_gone(run)
         environment = run.environment if environment is None else environment
         require_variables(caller, job, environment)
         if errors := list(environment_errors(environment)):
@@ -220,7 +218,13 @@ class FlowService:
         new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
         inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
         async with inputs as (values, given):
-            return await self._repeat(caller, run, values, given)
+            started = await self._repeat(caller, run, values, given, has_uploads=bool(files))
+        if not values.environment.items() <= started["environment"].items():
+            raise Conflict(
+                f"this run was already retried with other values, as run {started['id']}",
+                hint="Retry or rerun that run instead.",
+            )
+        return started
 
     async def rerun(self, caller: Caller, run_id: str) -> Json:
         """Run a run's job again with the same inputs, in the same workflow run.
@@ -236,9 +240,11 @@ class FlowService:
                 f"cannot rerun a workflow step that is {run.state}",
                 hint="Wait for the run to finish, or kill it.",
             )
-        supersedes = bool(run.upstream) or (
-            agreed.level >= 4 and not run.is_open and run.nominal_time <= now
-        )
+        has_lost_its_node = job.spec.target.every_node and target != run.target
+        if run.upstream and has_lost_its_node:
+            raise _node_is_gone(run)
+        is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
+        supersedes = bool(run.upstream) or (agreed.level >= 4 and is_past)
         key = f"manual:{secrets.token_hex(8)}"
         new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
@@ -296,12 +302,16 @@ class FlowService:
         given: GivenFiles | None,
         *,
         rerun_id: str = "",
+        has_uploads: bool = False,
     ) -> Json:
         agreed = self._state_client.state
         inherited, ends = NOTHING_INHERITED, None
         if agreed.level >= 4:
-            inherited = _inherited(run, values, given, caller)
             rows = self._rows(agreed, run.flow_id)
+            generation = 1 + max(it.inherited.generation for it in (run, *rows))
+            inherited = _inherited(agreed, run, values, generation)
+            inherited = _with_files(inherited, given, has_uploads=has_uploads)
+            inherited = msgspec.structs.replace(inherited, started_by=caller.name)
             is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in agreed.keys
             if not is_known and run.id in outdated_runs(rows):
                 raise Conflict(
@@ -367,19 +377,41 @@ class _Changes(NamedTuple):
     files: Files | None = None
 
 
-def _inherited(run: Run, values: RunValues, given: GivenFiles | None, caller: Caller) -> Inherited:
+def _node_is_gone(run: Run) -> Conflict:
+    return Conflict(
+        f"node {run.target} is no longer in the cluster",
+        hint="Retry the workflow from a later step.",
+    )
+
+
+def _inherited(agreed: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
     """Return what a repetition passes on: what the earlier run did, with the values that changed."""
     before = run.inherited
-    changed = dict(values.environment.items() - run.environment.items())
+    known = run.environment
+    if before == NOTHING_INHERITED and not run.upstream and run.job_id in agreed.jobs:
+        # It ran below feature level 4, or before the job had downstream jobs.
+        known = agreed.jobs[run.job_id].spec.usual_values()
+    changed = {
+        name: value for name, value in values.environment.items() if known.get(name) != value
+    }
     sealed = {secret.name: secret for secret in (*before.secrets, *values.secrets)}
     return msgspec.structs.replace(
         before,
+        generation=generation,
         values=before.values | changed,
+        changed_in=before.changed_in | dict.fromkeys(changed, generation),
         secrets=tuple(sealed.values()),
-        given=given or before.given,
-        started_by=caller.name,
         backfill=before.backfill or backfill_key(run.job_id, run.backfill),
     )
+
+
+def _with_files(inherited: Inherited, given: GivenFiles | None, *, has_uploads: bool) -> Inherited:
+    """Pass on a repetition's input files, unless they are only a copy of some of the inherited ones."""
+    if given is None or (inherited.given is not None and not has_uploads):
+        return inherited
+    result = msgspec.structs.replace(inherited, given=given)
+    withheld = {*inherited.withheld, *private_names(inherited)} - private_names(result)
+    return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
 
 
 def _ends(agreed: ClusterState, rows: Iterable[Run]) -> Flow | None:
@@ -399,17 +431,30 @@ def _ends(agreed: ClusterState, rows: Iterable[Run]) -> Flow | None:
 
 
 def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
-    """Return the jobs of a workflow run, with those that may follow and existed when it began."""
+    """Return the jobs of a workflow run, with those that may follow and were part of it at its time."""
     begun = min(run.decided_at for run in rows)
+    is_over = not any(run.is_open for run in rows)
+    ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
     found = {run.job_id: agreed.jobs[run.job_id] for run in rows if run.job_id in agreed.jobs}
     starting = {run.job_id for run in rows if run.fire_dependents}
     todo = [job for job in found.values() if job.id in starting]
     while todo:
-        for job in agreed.jobs_after(todo.pop().name):
-            if job.id not in found and job.created_at <= begun:
+        upstream = todo.pop()
+        for job in agreed.jobs_after(upstream.name):
+            if job.id in found or job.created_at > begun:
+                continue
+            if ended is None or not _was_added_after(agreed, job, upstream, ended):
                 found[job.id] = job
                 todo.append(job)
     return found
+
+
+def _was_added_after(agreed: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
+    """Whether the retained versions show that a job gained its dependency on another after that time."""
+    earlier = [it.spec.after for it in agreed.versions.get(job.id, ()) if it.updated_at <= at]
+    if not earlier or len(earlier[-1]) >= len(job.spec.after):  # the upstream job may be renamed
+        return False
+    return all(entry.job != upstream.name for entry in earlier[-1])
 
 
 def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOutcome:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, Trigger
+from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Dependency, Job, JobSpec
 from croncord.domain.run import Run
 from croncord.errors import Conflict, FieldError, Invalid
@@ -58,7 +58,7 @@ def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) 
     upstream, detail = run.upstream, run.detail
     if run.reason is Reason.LOCK_HELD:
         detail = text_in_reach(state, ledger, caller, detail)
-    if run.trigger is Trigger.AFTER and upstream and not _sees_run(state, ledger, caller, upstream):
+    if upstream and not _sees_run(state, ledger, caller, upstream):
         detail = "" if detail.startswith(f"run {upstream} of ") else detail
         upstream = ""
     joined = tuple(each for each in run.joined if _sees_run(state, ledger, caller, each))

@@ -126,7 +126,10 @@ def _idle(job: Job, now: datetime) -> Step:
             )
         return _plain(f"The job runs after an upstream job ({names}) finishes.", "after")
     if job.spec.schedule == ("@manual",):
-        return _plain("The job has no schedule. It runs only when started manually.", "schedule")
+        return _plain(
+            "The job has no schedule. It runs only when a user, a webhook or an upstream job starts it.",
+            "schedule",
+        )
     return _plain("The schedule has no future run times.", "schedule")
 
 

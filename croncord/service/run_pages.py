@@ -1,7 +1,8 @@
 """Pages of the run history, with the active runs of the replicated state merged in."""
 
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime, timedelta
 from typing import Final
 
 import msgspec
@@ -13,6 +14,7 @@ from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
 from croncord.state.state import ClusterState
 
+_SAME_TIME_MAX: Final = 100_000
 _INDEXED_JOBS_MAX: Final = 200
 """A scan over more jobs reads all records and filters them: each job costs a cursor per page."""
 
@@ -36,6 +38,35 @@ def run_page(
         rows = ledger.page(where, limit=limit + again, before=before)
         found |= {run.id: run for run in rows if run.id not in state.open_runs}
     return [found[run_id] for run_id in sorted(found, reverse=True)[:limit]]
+
+
+def list_order(run: Run) -> tuple[datetime, datetime, str]:
+    """Return the sort key of run lists: by nominal time, then in the order of creation."""
+    return run.nominal_time, run.decided_at, run.id
+
+
+def page_in_event_order(
+    read: Callable[..., Sequence[Run]], limit: int, last: Run | None
+) -> Sequence[Run]:
+    """Return the runs that follow `last` in descending `list_order`.
+
+    `read(limit, before, since=, until=)` returns runs by descending id, which within one nominal time is
+    arbitrary. So all runs of the nominal times at the page's ends are read.
+    """
+
+    def at_time_of(run: Run) -> Sequence[Run]:
+        until = run.nominal_time + timedelta(milliseconds=1)
+        return read(_SAME_TIME_MAX, "", since=run.nominal_time, until=until)
+
+    if last is None:
+        rows, older = [], read(limit, "")
+    else:
+        rows = [run for run in at_time_of(last) if list_order(run) < list_order(last)]
+        older = read(limit, "", until=last.nominal_time)
+    rows += older
+    if len(older) == limit:
+        rows += at_time_of(older[-1])
+    return sorted({run.id: run for run in rows}.values(), key=list_order, reverse=True)[:limit]
 
 
 class RunScan:

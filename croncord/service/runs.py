@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
+from functools import partial
 from typing import Literal
 
 import msgspec
@@ -28,7 +29,7 @@ from croncord.service.lookup import (
 )
 from croncord.service.paging import check_limit
 from croncord.service.pending_reason import waits_for
-from croncord.service.run_pages import job_ids_of, run_page
+from croncord.service.run_pages import job_ids_of, list_order, page_in_event_order, run_page
 from croncord.service.series import Series, Which, series_json, shorten
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, run_json
@@ -101,7 +102,7 @@ class RunService:
             for s, r, n, t in combinations(state, reason, node, trigger)
         ]
 
-        def page(which: Which, most: int, before: str) -> Sequence[Run]:
+        def page(which: Which, most: int, before: str, **period: datetime) -> Sequence[Run]:
             found: list[Run] = []
             for where in filters:
                 wanted = msgspec.structs.replace(
@@ -109,6 +110,7 @@ class RunService:
                     state=RunState.SKIPPED if which == "skipped" else where.state,
                     skipped=which != "others",
                     paused=skipped != "unpaused",
+                    **period,
                 )
                 found += self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
             return sorted(found, key=lambda run: run.id, reverse=True)[:most]
@@ -117,10 +119,15 @@ class RunService:
         if skipped in {"series", "unpaused"} and not state:
             shown, series, next_cursor = shorten(page, limit=limit, before=cursor)
         else:
-            rows = page("others" if skipped == "none" else "all", limit + 1, cursor)
+            read = partial(page, "others" if skipped == "none" else "all")
+            last = agreed.open_runs.get(cursor) or (self._ledger.get(cursor) if cursor else None)
+            if job and (last or not cursor):
+                rows = page_in_event_order(read, limit + 1, last)
+            else:  # thousands of jobs can share a time: too many to read for each page
+                rows = read(limit + 1, cursor)
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
-        shown.sort(key=lambda run: (run.nominal_time, run.decided_at), reverse=True)
+        shown.sort(key=list_order, reverse=True)
         told = self._progress()
         return {
             "items": [run_json(_with_progress(run, told)) for run in shown],

@@ -74,16 +74,18 @@ def webhook_result(
     workflow: WorkflowOutcome | None,
 ) -> RunOutcome:
     """Return the response for a run's group, or for its workflow if one is given."""
-    steps = workflow.steps if workflow else ()
+    steps = (
+        [it for it in workflow.steps if sees_job_id(state, caller, it.job_id)] if workflow else []
+    )
     return RunOutcome.of(
         _node_result(group.run),
         run=run_id,
         job=group.run.job,
         state=workflow.state if workflow else group.status,
         ended=workflow.state != "running" if workflow else not group.is_open,
-        summary=workflow.text if workflow else _summary(state, group),
+        summary=workflow.text_for(steps) if workflow else _summary(state, group),
         runs=[_node_result(run) for run in sorted(group.runs, key=lambda run: run.shard_index)],
-        steps=[_step(step) for step in steps if sees_job_id(state, caller, step.job_id)],
+        steps=[_step(step) for step in steps],
         again=links.again,
         page=links.page,
     )

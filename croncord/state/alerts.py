@@ -57,7 +57,9 @@ def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
         if kind == "missed" and state.level >= 4:
-            notice = msgspec.structs.replace(notice, source=str(source_of(row)))
+            # The upstream job may belong to a team that this job's channels are not for.
+            detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
+            notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
             _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
         else:
             tell(state, job, notice, at)

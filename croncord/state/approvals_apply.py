@@ -48,7 +48,7 @@ def decide_approval(state: ClusterState, command: DecideApproval) -> Outcome:
         and (each.flow_id, each.decided_at, each.by) == (run.flow_id, run.decided_at, run.by)
     ]
     rows: list[Run] = []
-    for each in together:
+    for each in state.in_order(together):
         if command.is_approved:
             approval = msgspec.structs.replace(run.approval, by=command.by, at=command.at)
             due_at = max(command.at, each.due_at) if each.is_later else command.at

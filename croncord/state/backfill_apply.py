@@ -72,7 +72,7 @@ def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list
     own = [run for run in state.runs_of_job(job_id) if run.backfill == backfill_id]
     key = backfill_key(job_id, backfill_id)
     steps = (it for it in state.open_runs.values() if key and it.inherited.backfill == key)
-    return own + [run for run in steps if not run.backfill]
+    return state.in_order(own) + [run for run in steps if not run.backfill]
 
 
 def cancel_backfill(state: ClusterState, command: CancelBackfill) -> Outcome:

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, Trigger
+from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Dependency, Job, JobSpec
 from croncord.domain.outcome import conditions, result_of
-from croncord.domain.run import Run, run_id
+from croncord.domain.run import Inherited, Run, run_id
 from croncord.state.command import Command
-from croncord.state.inheritance import lane_after, with_inheritance
+from croncord.state.inheritance import lane_after, passed_on, with_inheritance
 from croncord.state.starting import admit, new_run, skipped
 from croncord.state.state import ClusterState
 
@@ -26,14 +26,17 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
     A run that a rule skipped starts nothing, unless the rule was that its own upstream job had failed.
     """
     upstream, result = state.jobs.get(ended.job_id), result_of(ended)
-    if upstream is None or not ended.fire_dependents or result == "skipped":
+    if upstream is None or not starts_dependents(ended) or result == "skipped":
         return
     for job in state.jobs_after(upstream.name):
         wanted = conditions(job)[upstream.name]
         starts = bool(wanted & {"always", result})
         if job.spec.after_mode == "all" or (not starts and "success" not in wanted):
             continue
-        row = new_step(state, job, ended, command, lane=lane_after(ended.job_id, ended.slot))
+        inherited = msgspec.structs.replace(
+            passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
+        )
+        row = new_step(state, job, ended, command, inherited)
         row = msgspec.structs.replace(
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
@@ -48,6 +51,13 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         yield from decide_step(state, job, row, starts=starts)
 
 
+def starts_dependents(ended: Run) -> bool:
+    """Whether the end of a run counts downstream. Canceling a backfill starts no failure handlers."""
+    is_unstarted = ended.claimed_at is None and not ended.attempts
+    is_canceled = ended.inherited.is_backfill and ended.state is RunState.KILLED and is_unstarted
+    return ended.fire_dependents and not is_canceled
+
+
 def _has_same_nodes(upstream: Job, job: Job) -> bool:
     """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
     first, second = upstream.spec.target, job.spec.target
@@ -55,7 +65,9 @@ def _has_same_nodes(upstream: Job, job: Job) -> bool:
     return first.every_node and second.every_node and is_same
 
 
-def new_step(state: ClusterState, job: Job, ended: Run, command: Command, *, lane: str) -> Run:
+def new_step(
+    state: ClusterState, job: Job, ended: Run, command: Command, inherited: Inherited
+) -> Run:
     """Return a pending run of a job downstream of a finished run."""
     row = msgspec.structs.replace(
         new_run(
@@ -69,7 +81,7 @@ def new_step(state: ClusterState, job: Job, ended: Run, command: Command, *, lan
         upstream=ended.id,
         flow=ended.flow_id if state.level >= 2 else "",
     )
-    return with_inheritance(state, job, row, ended, lane=lane)
+    return with_inheritance(job, row, inherited) if state.level >= 4 else row
 
 
 def decide_step(state: ClusterState, job: Job, row: Run, *, starts: bool) -> list[Run]:

@@ -79,7 +79,7 @@ def skip_pending(
 ) -> list[Run]:
     """End as skipped those of the open runs that no node has claimed."""
     rows: list[Run] = []
-    for row in _skipped(runs, reason, command):
+    for row in _skipped(state.in_order(runs), reason, command):
         if row.id in state.open_runs:  # else what ended before it has ended it too
             rows += end_run(state, row, command)
     return rows
@@ -193,4 +193,4 @@ def _count(state: ClusterState, row: Run, command: Command, *, is_correction: bo
         return []
     job = set_paused(job, command, paused=True, by=CLUSTER)
     state.put_job(job)
-    return _skipped(_waiting(state, job), Reason.PAUSED, command)
+    return _skipped(state.in_order(_waiting(state, job)), Reason.PAUSED, command)

@@ -7,7 +7,7 @@ validates the values before it starts the script.
 """
 
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -32,17 +32,44 @@ def as_first_step(
     return msgspec.structs.replace(run, inherited=inherited)
 
 
-def with_inheritance(state: ClusterState, job: Job, run: Run, upstream: Run, *, lane: str) -> Run:
-    """Return a step with what it inherits from an upstream run."""
-    if state.level < 4:
-        return run
-    inherited = msgspec.structs.replace(upstream.inherited, lane=lane)
-    upstream_job = state.jobs.get(upstream.job_id)
-    if not may_receive_secrets(job.spec.tags, upstream_job.spec.tags if upstream_job else ()):
-        private = [secret.name for secret in inherited.secrets]
-        private += inherited.given.names if inherited.given else ()
-        withheld = tuple(sorted({*inherited.withheld, *private}))
-        inherited = msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)
+def passed_on(inherited: Inherited, upstream: Job, job: Job) -> Inherited:
+    """Return what a job may inherit from a run of an upstream job."""
+    if may_receive_secrets(job.spec.tags, upstream.spec.tags):
+        return inherited
+    withheld = tuple(sorted({*inherited.withheld, *private_names(inherited)}))
+    return msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)
+
+
+def private_names(inherited: Inherited) -> set[str]:
+    """Return the names of the secret and file parameters that are passed on."""
+    files = inherited.given.names if inherited.given else ()
+    return {*files, *(secret.name for secret in inherited.secrets)}
+
+
+def merged(branches: Iterable[Inherited]) -> Inherited:
+    """Combine what one or more branches pass on, whichever ends last. The newest rerun decides."""
+    ordered = sorted(branches, key=lambda it: it.generation)
+    values: dict[str, str] = {}
+    changed_in: dict[str, int] = {}
+    for branch in ordered:
+        for name, value in branch.values.items():
+            if branch.changed_in.get(name, 0) >= changed_in.get(name, 0):
+                values[name] = value
+                changed_in[name] = branch.changed_in.get(name, 0)
+    result = msgspec.structs.replace(
+        ordered[-1],
+        lane="",
+        values=values,
+        changed_in={name: it for name, it in changed_in.items() if it},
+        secrets=tuple({it.name: it for branch in ordered for it in branch.secrets}.values()),
+        given=next((it.given for it in reversed(ordered) if it.given), None),
+    )
+    withheld = {name for branch in ordered for name in branch.withheld} - private_names(result)
+    return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
+
+
+def with_inheritance(job: Job, run: Run, inherited: Inherited) -> Run:
+    """Return a step with the inherited values of the parameters that its job declares."""
     kinds = {parameter.name: parameter.kind for parameter in job.spec.parameters}
     given = inherited.given
     if given is not None:

@@ -14,8 +14,8 @@ from croncord.domain.model import Job
 from croncord.domain.outcome import Result, conditions, newest_in_slots, result_of, slots_overlap
 from croncord.domain.run import Flow, FlowEnd, Run, StepEnd
 from croncord.state.command import Command
-from croncord.state.dependents import decide_step, new_step
-from croncord.state.inheritance import lane_after
+from croncord.state.dependents import decide_step, new_step, starts_dependents
+from croncord.state.inheritance import lane_after, merged, passed_on
 from croncord.state.state import ClusterState
 
 FLOWS_KEPT = 10_000
@@ -33,7 +33,7 @@ def joins_after(state: ClusterState, job: Job) -> list[Job]:
 def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Remember the end of a run for its joins; returns the ids of the joins that may be ready now."""
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
-    joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
+    joins = joins_after(state, upstream) if upstream and starts_dependents(ended) else []
     if joins and (state.level >= 4 or result_of(ended) != "skipped"):
         before = flow.ends.get(ended.job_id)
         end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
@@ -46,10 +46,20 @@ def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
     """Return the results of a job after one or more of its runs have ended."""
     steps = {step.run: step for step in _steps(before)} if before else {}
     for run in runs:
-        result = result_of(run)
-        steps[run.id] = StepEnd(run=run.id, slot=run.slot, result=result, decided_at=run.decided_at)
-    ordered = sorted(steps.values(), key=lambda step: step.decided_at or _EARLIEST)
-    return FlowEnd(run=runs[-1].id, steps=tuple(newest_in_slots(ordered, lambda step: step.slot)))
+        steps[run.id] = StepEnd(
+            run=run.id,
+            slot=run.slot,
+            result=result_of(run),
+            generation=run.inherited.generation,
+            decided_at=run.decided_at,
+        )
+    ordered = sorted(steps.values(), key=lambda it: (it.generation, it.decided_at or _EARLIEST))
+    earlier = [before.inherited] if before else []
+    return FlowEnd(
+        run=runs[-1].id,
+        steps=tuple(newest_in_slots(ordered, lambda step: step.slot)),
+        inherited=merged([*earlier, *(run.inherited for run in runs)]),
+    )
 
 
 def _old_end(before: FlowEnd | None, ended: Run) -> FlowEnd:
@@ -104,7 +114,9 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
         return []
     decided = (*flow.decided, job.id)
     state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
-    row = _new_join(state, job, ended, command, [flow.ends[each.id] for each in upstream])
+    inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
+    row = new_step(state, job, ended, command, inherited)
+    row = _with_joined(state, row, [flow.ends[each.id] for each in upstream])
     starts = True
     for name, result in results.items():
         if wanted[name] & {"always", result}:
@@ -140,18 +152,15 @@ def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> 
     return False
 
 
-def _new_join(
-    state: ClusterState, job: Job, ended: Run, command: Command, ends: Sequence[FlowEnd]
-) -> Run:
+def _with_joined(state: ClusterState, row: Run, ends: Sequence[FlowEnd]) -> Run:
     joined = tuple(
         run
         for end in ends
         for run in [it.run for it in sorted(end.steps, key=lambda it: it.slot)] or [end.run]
     )
-    row = new_step(state, job, ended, command, lane="")
-    is_direct = state.level < 4 or ended.id in joined
+    is_direct = state.level < 4 or row.upstream in joined
     return msgspec.structs.replace(
-        row, joined=joined, upstream=ended.id if is_direct else joined[-1]
+        row, joined=joined, upstream=row.upstream if is_direct else joined[-1]
     )
 
 
@@ -171,12 +180,17 @@ def reopen(state: ClusterState, job: Job, run: Run) -> None:
     state.flows[run.flow_id] = msgspec.structs.replace(flow, ends=ends, decided=decided)
 
 
-def detach_superseded(state: ClusterState, job: Job, run: Run) -> None:
-    """Keep the active runs downstream of a repeated run from starting steps with outdated inputs."""
+def detach_superseded(state: ClusterState, job: Job, run: Run) -> list[Run]:
+    """Keep the active runs downstream of a repeated run from starting further steps; returns them."""
     following = _lanes_after(state, job, run.slot)
-    for other in [*state.runs_of_flow(run.flow_id)]:
-        if other.job_id in following and _is_in(other.slot, following[other.job_id]):
-            state.put_run(msgspec.structs.replace(other, fire_dependents=False))
+    superseded = [
+        msgspec.structs.replace(other, fire_dependents=False)
+        for other in state.in_order(state.runs_of_flow(run.flow_id))
+        if other.job_id in following and _is_in(other.slot, following[other.job_id])
+    ]
+    for other in superseded:
+        state.put_run(other)
+    return superseded
 
 
 def is_being_repeated(state: ClusterState, run: Run) -> bool:

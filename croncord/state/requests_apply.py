@@ -7,12 +7,13 @@ from croncord.domain.gates import QUEUE_MAX, gates_of, outside_dates, stopping_p
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
 from croncord.domain.run import Run, run_id
-from croncord.state.commands import TriggerRun
+from croncord.state.commands import RequestKill, TriggerRun
 from croncord.state.endings import file_runs
 from croncord.state.flow_commands import ContinueFlow
 from croncord.state.inheritance import as_first_step
 from croncord.state.job_addresses_apply import use_job_address
 from croncord.state.joins import detach_superseded, is_being_repeated, remember, reopen
+from croncord.state.kills_apply import request_kill
 from croncord.state.starting import admit, as_later, has_many_later, is_queue_full, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -111,20 +112,31 @@ def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
     run = _repetition(state, job, command, new_id)
     if refusal := _refusal(state, job, run):
         return refusal
+    rows: list[Run] = []
     if state.level >= 4 and (run.upstream or state.jobs_after(job.name)):
         if is_being_repeated(state, run):
             return refuse(
                 "conflict",
                 "this step or an earlier one is already being repeated; wait for it, or kill it",
             )
-        detach_superseded(state, job, run)
+        rows += _supersede(state, job, run, command)
     if command.ends is not None and command.flow not in state.flows:
         remember(state, command.flow, command.ends)
     reopen(state, job, run)
     runs = admit(state, job, run, command.by)
-    rows = file_runs(state, runs, command)
+    rows += file_runs(state, runs, command)
     state.remember_key(key, run.id)
     return Outcome(runs[0], rows=tuple(rows))
+
+
+def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -> list[Run]:
+    """Detach the active runs that a repetition makes outdated; returns those that it cancels."""
+    rows: list[Run] = []
+    for other in detach_superseded(state, job, run):
+        if other.awaits_approval:  # it could otherwise run last, with outdated inputs
+            cancel = RequestKill(at=command.at, by=command.by, run_id=other.id)
+            rows += request_kill(state, cancel).rows
+    return rows
 
 
 def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: str) -> Run:

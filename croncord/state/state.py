@@ -28,6 +28,7 @@ KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
 DELETED_OF_NAME = 10
 _NAMED = 3
+_QUEUE_ORDER = attrgetter("nominal_time", "decided_at", "id")
 
 T = TypeVar("T", str, tuple[datetime, str])
 
@@ -190,8 +191,18 @@ class ClusterState(RecentRuns):
         return next((job for job in reversed(kept) if job.version == version), None)
 
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
-        """Open runs of a job; with a target only those that are for that node."""
+        """Open runs of a job; with a target only those that are for that node.
+
+        Their order differs on a node that restored a snapshot: see `in_order`.
+        """
         return list(self._by_job.get((job_id, target), {}).values())
+
+    def in_order(self, runs: Iterable[Run]) -> list[Run]:
+        """Return runs in an order that is the same on all nodes.
+
+        From feature level 4 on, the order in which runs end decides which of them an alert names.
+        """
+        return sorted(runs, key=_QUEUE_ORDER) if self.level >= 4 else list(runs)
 
     def runs_of_flow(self, flow_id: str) -> Collection[Run]:
         """Active runs of a workflow run."""
@@ -229,7 +240,7 @@ class ClusterState(RecentRuns):
 
     def queued_runs(self) -> list[Run]:
         """Pending runs without a node, oldest nominal time first, then in the order of creation."""
-        return sorted(self._queued.values(), key=attrgetter("nominal_time", "decided_at", "id"))
+        return sorted(self._queued.values(), key=_QUEUE_ORDER)
 
     def run(self, run_id: str) -> Run | None:
         """Return a run that is open, lost, or among the last of its job."""

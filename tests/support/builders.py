@@ -74,6 +74,7 @@ class Cluster:
         self.passed_over: tuple[datetime, datetime] | None = None
         self.knows_time = True
         self.set_back_at: datetime | None = None
+        self.without_node_since: dict[str, datetime] = {}
         self.limits = PlannerTimeouts()
         self.rows: list[Run] = []
         for name in nodes or ("n1", "n2", "n3"):
@@ -98,7 +99,9 @@ class Cluster:
 
     def plan(self) -> Plan:
         """Ask the planner once."""
-        return plan(self.state, self.facts(), self.limits)
+        decided = plan(self.state, self.facts(), self.limits)
+        self.without_node_since = decided.without_node_since
+        return decided
 
     def facts(self) -> PlannerInput:
         """Return what the leader knows besides the state."""
@@ -116,6 +119,7 @@ class Cluster:
             passed_over=self.passed_over,
             knows_time=self.knows_time,
             set_back_at=self.set_back_at,
+            without_node_since=self.without_node_since,
         )
 
     def decide(self) -> Plan:

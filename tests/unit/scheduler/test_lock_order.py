@@ -183,3 +183,20 @@ def test_whatever_locks_runs_need_all_of_them_get_their_turn(wanted, data):
         assert names, "somebody always runs"
         let_end(cluster, data.draw(st.sampled_from(names)))
     assert not cluster.open_runs()
+
+
+def test_time_spent_waiting_for_a_lock_does_not_use_up_the_misfire_window():
+    cluster = Cluster("n1")
+    ask(cluster, manual(cluster, "holder", "db"))
+    cluster.decide()
+    cluster.claim_all()
+    ask(cluster, manual(cluster, "next", "db"))
+    cluster.now = at(4000)
+    cluster.pressed = {"n1": "low on memory"}
+    let_end(cluster, "holder")
+    cluster.now = at(4000 + 3600)
+    cluster.decide()
+    assert [run.job for run in cluster.open_runs()] == ["next"]
+    cluster.now = at(4000 + 3601)
+    cluster.decide()
+    assert (cluster.rows[-1].job, cluster.rows[-1].state) == ("next", "missed")

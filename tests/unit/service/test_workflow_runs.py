@@ -13,6 +13,9 @@ from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
 from croncord.service.given_files import GivenFile
 from croncord.state import joins, starting
+from croncord.state.apply import apply
+from croncord.state.commands import Assignment, AssignRuns, PauseJob, RemoveNode
+from croncord.state.snapshot import decode_state, encode_state
 
 EVERY_NODE = {"every_node": True}
 DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]
@@ -72,12 +75,14 @@ async def test_a_newer_run_does_not_replace_the_steps_of_a_backfill(office):
 
 async def test_canceling_a_backfill_cancels_its_queued_steps(office):
     backfill_id, _ = await backfill_a_week(office)
+    await office.job("page", after=after("load", on="failure"))
     other = await office.start("load", environment={"A": "1"})
     (listed,) = await office.services.backfills.list(ADMIN, "extract")
     assert (listed["job"], listed["waiting"], listed["running"]) == ("extract", 6, 1)
     await office.services.backfills.cancel(ADMIN, "extract", backfill_id)
     assert states(office, "load") == ["running", *["killed requested"] * 6, "pending"]
     assert office.runs("load")[-1].id == other
+    assert office.runs("page") == []
 
 
 async def test_branches_that_share_a_lock_run_in_turn_and_the_join_follows(office):
@@ -121,7 +126,36 @@ async def test_a_full_queue_refuses_requests_and_reports_a_dropped_step(office, 
     assert (await office.outcome(run))[0] == "incomplete"
 
 
+async def test_a_node_that_restored_a_snapshot_skips_queued_steps_in_the_same_order(office):
+    await backfill_a_week(office)
+    first, second, *_ = office.runs("load")
+    await office.finish(first.id, node=first.node)
+    now, assignment = office.clock.now(), Assignment(run_id=second.id, attempt=1, node="n2")
+    await office.do(AssignRuns(at=now, term=office.state.term, assignments=(assignment,)))
+    restored = decode_state(encode_state(office.state))
+    pause = PauseJob(at=now, job_id=first.job_id, paused=True)
+    await office.do(pause)
+    apply(restored, pause)
+    assert office.notifications("load")
+    assert restored.digest() == office.state.digest()
+
+
 # Status
+
+
+async def test_a_step_whose_record_was_deleted_counts_unless_its_dependency_is_newer(office):
+    await office.job("first")
+    await office.job("second", after=after("first"))
+    await office.job("third")
+    run = await office.start("first")
+    await office.end("first")
+    failed = await office.end("second", "failed")
+    await office.ledger.flush()
+    await office.ledger.delete([failed.id])
+    await office.wait(60)
+    await office.services.jobs.patch(ADMIN, "second", {"owner": "ops"})
+    await office.services.jobs.patch(ADMIN, "third", {"after": after("first")})
+    assert await office.outcome(run) == ("incomplete", "1 of 2 steps succeeded")
 
 
 async def test_a_workflow_whose_join_cannot_start_is_incomplete(office):
@@ -171,6 +205,18 @@ async def test_a_limited_account_sees_the_true_status_without_hidden_names(offic
     flow = await office.services.flows.get(caller, run)
     assert flow["state"] == "failed"
     assert "theirs" not in str(flow)
+
+
+async def test_a_retried_step_and_its_alert_do_not_reveal_a_hidden_upstream_run(office):
+    await office.job("theirs")
+    await office.job("mine", tags=["team"], after=after("theirs"), paused=True)
+    hidden = await office.start("theirs")
+    await office.end("theirs")
+    assert "theirs" not in str(office.notifications("mine")[0])
+    grants = (Grant(role="operator", tags=("team",)),)
+    caller = Caller("user:tim", "operator", "127.0.0.1", grants=grants)
+    retried = await office.services.flows.go_on(caller, office.runs("mine")[0].id)
+    assert hidden not in str([retried, await office.services.runs.list(caller)])
 
 
 async def test_a_later_success_of_a_step_does_not_hide_its_failure_for_another_node(office):
@@ -307,7 +353,114 @@ async def test_an_active_workflow_is_not_forgotten_for_newer_ones(office, monkey
     assert (await office.outcome(run))[0] == "succeeded"
 
 
+async def test_a_second_resume_with_other_values_is_refused(office):
+    await office.job("work", parameters=[{"name": "X"}])
+    run = await office.start("work")
+    await office.end("work", "failed")
+    first = await office.services.flows.go_on(ADMIN, run, parameters={"X": "a"})
+    assert await office.services.flows.go_on(ADMIN, run, parameters={"X": "a"}) == first
+    with pytest.raises(Conflict, match=first["id"]):
+        await office.services.flows.go_on(ADMIN, run, parameters={"X": "b"})
+
+
+@pytest.mark.parametrize("limit", [1, 2, 4])
+async def test_pages_of_a_jobs_runs_list_reruns_newest_first(office, limit):
+    await office.job("work")
+    for _ in range(2):
+        run = await office.start("work")
+        for _ in range(4):
+            await office.end("work")
+            await office.services.flows.rerun(ADMIN, run)
+            await office.schedule()
+        await office.end("work")
+    listed, cursor = [], ""
+    while cursor is not None:
+        page = await office.services.runs.list(ADMIN, job="work", limit=limit, cursor=cursor)
+        listed, cursor = [*listed, *(it["id"] for it in page["items"])], page["next_cursor"]
+    assert listed == [run.id for run in reversed(office.runs("work"))]
+
+
+async def test_a_rerun_supersedes_the_earlier_run_after_the_clock_was_set_back(office):
+    await diamond(office)
+    run = await office.start("start")
+    await office.wait(600)
+    await office.end("start")
+    await office.end_all()
+    office.clock.step(-300)
+    await office.services.flows.rerun(ADMIN, office.runs("left")[0].id)
+    await office.schedule()
+    await office.end("left", "failed")
+    assert sorted(states(office, "join")) == ["skipped dependency_failed", "succeeded"]
+    assert (await office.outcome(run))[0] == "failed"
+    assert (await office.services.jobs.get(ADMIN, "left"))["state"] == "failed"
+
+
+async def test_the_step_of_a_removed_node_is_not_rerun_on_the_other_nodes(office):
+    await office.job("fetch", target=EVERY_NODE)
+    await office.job("install", target=EVERY_NODE, after=after("fetch"))
+    await office.start("fetch")
+    step = next(it for it in await office.end_all() if (it.job, it.node) == ("install", "n3"))
+    await office.do(RemoveNode(at=office.clock.now(), name="n3", force=True))
+    with pytest.raises(Conflict, match="no longer in the cluster"):
+        await office.services.flows.rerun(ADMIN, step.id)
+
+
+async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(office):
+    office.state.level = 3
+    await office.job("start", parameters=DRY_RUN)
+    for name in ("left", "right"):
+        await office.job(name, after=after("start"))
+    await office.job("either", after=after("left", "right"), parameters=DRY_RUN)
+    run = await office.start("start", parameters={"DRY_RUN": True})
+    for name in ("start", "left"):
+        await office.end(name)
+    await office.end("either", "failed")
+    await office.end_all()
+    assert (await office.outcome(run))[0] == "failed"
+    office.state.level = 4
+    await office.services.flows.rerun(ADMIN, run)
+    await office.schedule()
+    assert (await office.end_all())[-1].environment == {"DRY_RUN": "true"}
+    assert (await office.outcome(run))[0] == "succeeded"
+    assert (await office.services.jobs.get(ADMIN, "either"))["state"] == "succeeded"
+
+
 # Parameters, approval and names
+
+
+@pytest.mark.parametrize("order", [("left", "right"), ("right", "left")])
+async def test_a_join_gets_the_value_that_a_resume_changed_whichever_branch_ends_last(
+    office, order
+):
+    declared = [{"name": "X"}]
+    await diamond(office, parameters=declared)
+    for name in ("start", "join"):
+        await office.services.jobs.patch(ADMIN, name, {"parameters": declared})
+    await office.start("start", parameters={"X": "old"})
+    await office.end("start")
+    left, right = [await office.end(name, "failed") for name in ("left", "right")]
+    await office.services.flows.go_on(ADMIN, left.id, parameters={"X": "new"})
+    await office.services.flows.go_on(ADMIN, right.id)
+    await office.schedule()
+    for name in order:
+        await office.end(name)
+    assert office.running("join")[0].environment == {"X": "new"}
+
+
+async def test_a_rerun_passes_on_the_files_that_only_a_later_step_declares(office):
+    async def content():
+        yield b"a,b\n"
+
+    first, second = ({"name": name, "kind": "file"} for name in "AB")
+    await office.job("start", parameters=[first, second])
+    await office.job("middle", parameters=[first], after=after("start"))
+    await office.job("last", parameters=[second], after=after("middle"))
+    await office.start("start", files={name: GivenFile(name, content()) for name in "AB"})
+    _, middle, last = await office.end_all()
+    await office.services.flows.rerun(ADMIN, middle.id)
+    await office.schedule()
+    assert (await office.end_all())[-1].given == last.given
+    assert last.given.names == {"B": "B"}
 
 
 async def test_a_given_value_reaches_every_step_that_declares_it(office):
@@ -366,6 +519,17 @@ async def test_the_user_who_started_a_workflow_cannot_approve_its_step(office):
     await office.schedule()
     await office.end("deploy")
     assert (await office.outcome(run))[0] == "succeeded"
+
+
+async def test_a_rerun_cancels_the_approval_request_that_it_makes_outdated(office):
+    await office.job("build")
+    await office.job("deploy", after=after("build"), approver="operator", approve_in_workflow=True)
+    run = await office.start("build")
+    await office.end("build")
+    await office.services.flows.rerun(ADMIN, run)
+    await office.schedule()
+    await office.end("build")
+    assert states(office, "deploy") == ["killed requested", "pending"]
 
 
 async def test_dependents_follow_a_rename_during_a_workflow_run(office):
