@@ -33,6 +33,7 @@ from croncord.service.patterns import PatternChecker
 from croncord.service.people import PeopleService
 from croncord.service.pings import PingService
 from croncord.service.provider_sign_in import ProviderSignIn
+from croncord.service.reruns import RerunService
 from croncord.service.runs import RunService
 from croncord.service.saved_views import SavedViewService
 from croncord.service.search import SearchService
@@ -103,14 +104,9 @@ class Services:
             node_reports=node_reports,
         )
         self.approvals = ApprovalService(state_client, self.runs)
-        self.flows = FlowService(
-            state_client,
-            ledger,
-            self.runs,
-            node_reports,
-            vault,
-            given_files=given_files,
-            patterns=patterns,
+        self.flows = FlowService(state_client, ledger, self.runs, node_reports)
+        self.reruns = RerunService(
+            state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
         self.search = SearchService(
             state_client, self.runs, logs, peers, name, ledger=ledger, patterns=patterns

@@ -5,7 +5,7 @@ from msgspec import structs
 from croncord.domain import alert_rules, job_result, outcome
 from croncord.domain.lifecycle import Reason
 from croncord.scheduler import lock_queue, pending_runs, ticks
-from croncord.service.flows import FlowService
+from croncord.service.flows import FlowService, run_record
 from croncord.service.run_request import RunRequest
 from croncord.state import requests_apply
 from croncord.state.state import ClusterState
@@ -20,7 +20,7 @@ def wait_result_is_that_of_one_node(patch) -> None:
     """A caller who waits gets the result of the run in the answer."""
 
     def group(self, run_id):
-        run = self._row(self._state_client.state, run_id)
+        run = run_record(self._state_client.state, self._ledger, run_id)
         return outcome.group_outcome([structs.replace(run, shard_count=1)])
 
     patch(FlowService, "group", group)

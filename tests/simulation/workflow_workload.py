@@ -170,7 +170,7 @@ class Users:
             request = Request("rerun", run["job"], self._world.time, subject=run["id"])
             # A rerun has no idempotency key, so it is not sent twice.
             answer = await self._submit(
-                request, lambda it: it.flows.rerun(USER, run["id"]), tries=1
+                request, lambda it: it.reruns.rerun(USER, run["id"]), tries=1
             )
             request.run_id = answer["id"] if answer else ""
 
@@ -179,7 +179,7 @@ class Users:
             for run_id in step["go_on_from"]:
                 request = Request("resume", step["job"], self._world.time, subject=run_id)
                 answer = await self._submit(
-                    request, lambda it, run_id=run_id: it.flows.go_on(USER, run_id)
+                    request, lambda it, run_id=run_id: it.reruns.resume(USER, run_id)
                 )
                 request.run_id = answer["id"] if answer else ""
 

@@ -41,7 +41,7 @@ async def get(call: Call[FlowQuery]) -> web.Response:
 async def go_on(call: Call[NoQuery]) -> web.Response:
     """POST /runs/{run}/continue."""
     wanted, files = await read_start(call, ContinueBody)
-    run = await call.services.flows.go_on(
+    run = await call.services.reruns.resume(
         call.caller,
         call.part("run"),
         environment=wanted.environment,

@@ -122,7 +122,7 @@ async def refuse(call: Call[NoQuery]) -> web.Response:
 
 async def rerun(call: Call[NoQuery]) -> web.Response:
     """POST /runs/{run}/rerun."""
-    run = await call.services.flows.rerun(call.caller, call.part("run"))
+    run = await call.services.reruns.rerun(call.caller, call.part("run"))
     return json_answer(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
 
 

@@ -30,7 +30,7 @@ class FlowPage:
     async def go_on(self, request: web.Request) -> web.Response:
         """Run a part again, and show its flow."""
         caller = auth.caller(request)
-        run = await self._frame.services.flows.go_on(caller, request.match_info["run"])
+        run = await self._frame.services.reruns.resume(caller, request.match_info["run"])
         return see_other(
             f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
         )

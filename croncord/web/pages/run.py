@@ -110,7 +110,7 @@ class RunPage:
         """Run its job again and go to the new run; ask, if the job wants other values by now."""
         caller, runs = auth.caller(request), self._frame.services.runs
         try:
-            run = await self._frame.services.flows.rerun(caller, request.match_info["run"])
+            run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])
         except Invalid as error:
             old = await runs.get(caller, request.match_info["run"])
             form = f"{job_path(old['job'], old['job_id'])}/run"

@@ -117,7 +117,7 @@ class RunWithPage:
         """Run a part of a flow again."""
         services = self._frame.services
         earlier = (await services.runs.get(caller, part))["environment"]
-        run = await services.flows.go_on(
+        run = await services.reruns.resume(
             caller, part, environment={**earlier, **values}, parameters=asked, files=files
         )
         return see_other(

@@ -69,12 +69,12 @@ async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(o
     for _ in range(6):  # the agreed state forgets it meanwhile
         await office.ran("left")
     assert office.replica.state.run(failed) is None
-    again = await office.services.flows.go_on(OPERATOR, failed)
+    again = await office.services.reruns.resume(OPERATOR, failed)
     assert again["flow"] == flow
-    assert (await office.services.flows.go_on(OPERATOR, failed))["id"] == again["id"]
+    assert (await office.services.reruns.resume(OPERATOR, failed))["id"] == again["id"]
     assert (await parts(office, flow))[1]["join"] == ("waiting", "waiting for left")
     with pytest.raises(Conflict, match="its state is pending"):
-        await office.services.flows.go_on(OPERATOR, again["id"])
+        await office.services.reruns.resume(OPERATOR, again["id"])
     await end(office, "left")
     await end(office, "join")
     state, told = await parts(office, failed)
@@ -85,7 +85,7 @@ async def test_only_who_may_start_the_job_goes_on_from_it(office):
     await nightly(office)
     failed = await end(office, "left", "failed")
     with pytest.raises(Forbidden):
-        await office.services.flows.go_on(VIEWER, failed)
+        await office.services.reruns.resume(VIEWER, failed)
     with pytest.raises(NotFound):
         await office.services.flows.get(VIEWER, "0" * 24)
 

@@ -135,14 +135,14 @@ class Rerun(Trial):
         await self.office.end("job", self.ended)
 
     async def fire(self):
-        await self.services.flows.rerun(ADMIN, self.earlier)
+        await self.services.reruns.rerun(ADMIN, self.earlier)
 
 
 class Resume(Rerun):
     ended = "failed"
 
     async def fire(self):
-        await self.services.flows.go_on(ADMIN, self.earlier)
+        await self.services.reruns.resume(ADMIN, self.earlier)
 
 
 TRIGGERS = {

@@ -19,7 +19,7 @@ async def office():
 
 async def rerun(office, run_id):
     await office.wait(1)
-    run = await office.services.flows.rerun(ADMIN, run_id)
+    run = await office.services.reruns.rerun(ADMIN, run_id)
     await office.schedule()
     return run["id"]
 
@@ -63,9 +63,9 @@ async def test_a_repeated_resume_request_gets_its_first_answer_after_an_upstream
     first = await office.start("extract")
     await office.end("extract")
     failed = await office.end("load", "failed")
-    resumed = await office.services.flows.go_on(ADMIN, failed.id)
+    resumed = await office.services.reruns.resume(ADMIN, failed.id)
     await rerun(office, first)
-    assert (await office.services.flows.go_on(ADMIN, failed.id))["id"] == resumed["id"]
+    assert (await office.services.reruns.resume(ADMIN, failed.id))["id"] == resumed["id"]
 
 
 async def test_queued_runs_of_one_workflow_run_start_in_the_order_of_their_creation(office):

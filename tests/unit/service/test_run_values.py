@@ -41,7 +41,7 @@ async def test_a_job_is_started_with_values(office):
     usual = {"CUSTOMER": "acme-7", "REGION": "eu", "DRY": "true", "DAYS": "1.5"}
     assert given(office, run) == {**usual, "PASSWORD": HUSH}
     assert (run["environment"], run["secrets"]) == (usual, ["PASSWORD"])
-    again = await office.services.flows.rerun(OPERATOR, run["id"])
+    again = await office.services.reruns.rerun(OPERATOR, run["id"])
     assert given(office, again) == given(office, run)
 
     told = await office.services.jobs.get(ADMIN, "restore")

@@ -146,7 +146,7 @@ async def test_a_viewer_ends_and_starts_nothing(office):
     run_id = await office.ran()
     for change in (
         office.services.runs.kill(VIEWER, run_id),
-        office.services.flows.rerun(VIEWER, run_id),
+        office.services.reruns.rerun(VIEWER, run_id),
         office.services.runs.resolve(VIEWER, run_id, state="failed"),
     ):
         with pytest.raises(Forbidden):
@@ -165,12 +165,12 @@ async def test_running_again_keeps_the_runs_own_environment(office):
     first = await office.run(environment={"MONTH": "10"}, node="n1")
     await office.launch(first["id"])
     await office.finish(first["id"], "failed")
-    again = await office.services.flows.rerun(OPERATOR, first["id"])
+    again = await office.services.reruns.rerun(OPERATOR, first["id"])
     assert again["id"] != first["id"]
     assert (again["environment"], again["target"]) == ({"MONTH": "10"}, "n1")
     await office.services.jobs.delete(ADMIN, "backup")
     with pytest.raises(NotFound, match="was deleted"):
-        await office.services.flows.rerun(OPERATOR, first["id"])
+        await office.services.reruns.rerun(OPERATOR, first["id"])
 
 
 async def test_a_lost_run_is_closed_by_who_knows_how_it_ended(office):

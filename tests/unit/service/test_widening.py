@@ -96,8 +96,8 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):
     edited = await jobs.run(TEAM_A, "backup", environment={"EXTRA": "x"})
     assert edited["environment"] == {"EXTRA": "x"}
     with pytest.raises(Forbidden, match="EXTRA"):
-        await office.services.flows.rerun(STARTER, edited["id"])
-    assert (await office.services.flows.rerun(STARTER, run["id"]))["environment"] == {"MONTH": "2"}
+        await office.services.reruns.rerun(STARTER, edited["id"])
+    assert (await office.services.reruns.rerun(STARTER, run["id"]))["environment"] == {"MONTH": "2"}
 
 
 async def test_no_new_name_is_like_an_id_or_like_another_name(office):

@@ -189,7 +189,7 @@ async def test_a_failed_handler_stops_counting_when_the_step_is_repaired(office)
     run = await office.start("work")
     await office.end("work", "failed")
     await office.end("page", "failed")
-    await office.services.flows.go_on(ADMIN, run)
+    await office.services.reruns.resume(ADMIN, run)
     await office.schedule()
     await office.end("work")
     assert (await office.outcome(run))[0] == "succeeded"
@@ -215,7 +215,7 @@ async def test_a_retried_step_and_its_alert_do_not_reveal_a_hidden_upstream_run(
     assert "theirs" not in str(office.notifications("mine")[0])
     grants = (Grant(role="operator", tags=("team",)),)
     caller = Caller("user:tim", "operator", "127.0.0.1", grants=grants)
-    retried = await office.services.flows.go_on(caller, office.runs("mine")[0].id)
+    retried = await office.services.reruns.resume(caller, office.runs("mine")[0].id)
     assert hidden not in str([retried, await office.services.runs.list(caller)])
 
 
@@ -231,11 +231,11 @@ async def test_a_later_success_of_a_step_does_not_hide_its_failure_for_another_n
     await office.end_all()
     assert states(office, "publish") == ["skipped dependency_failed"]
     assert office.services.flows.group(office.runs("load")[-1].id).text == "failed in 1 of 3 runs"
-    await office.services.flows.rerun(ADMIN, office.runs("load")[1].id)
+    await office.services.reruns.rerun(ADMIN, office.runs("load")[1].id)
     await office.schedule()
     await office.end_all()
     assert states(office, "publish") == ["skipped dependency_failed"] * 2
-    await office.services.flows.go_on(ADMIN, office.runs("load")[0].id)
+    await office.services.reruns.resume(ADMIN, office.runs("load")[0].id)
     await office.schedule()
     assert len((await office.end_all())[-1].joined) == 3
     assert await office.outcome(run) == ("succeeded", "3 of 3 steps succeeded")
@@ -250,7 +250,7 @@ async def test_a_join_does_not_start_without_the_node_whose_run_was_skipped(offi
     assert states(office, "merge") == []
     assert (await office.outcome(run))[0] == "incomplete"
     skipped = next(it for it in office.runs("collect") if it.reason is Reason.OVERLAP)
-    await office.services.flows.go_on(ADMIN, skipped.id)
+    await office.services.reruns.resume(ADMIN, skipped.id)
     await office.schedule()
     merge = (await office.end_all())[-1]
     assert [office.ledger.get(it).node for it in merge.joined] == ["n1", "n2", "n3"]
@@ -262,7 +262,7 @@ async def test_a_skipped_step_stops_counting_when_its_reruns_on_all_nodes_succee
     await office.job("log", after=after("fetch"))
     run = await office.start("build")
     await office.end("build", "failed")
-    await office.services.flows.go_on(ADMIN, run)
+    await office.services.reruns.resume(ADMIN, run)
     await office.schedule()
     await office.end_all()
     for name in ("fetch", "log"):
@@ -299,7 +299,7 @@ async def test_a_rerun_keeps_its_upstream_run_and_time_and_the_join_follows(offi
     await office.end_all()
     (first,) = office.runs("left")
     await office.wait(16 * 86400)
-    await office.services.flows.rerun(ADMIN, first.id)
+    await office.services.reruns.rerun(ADMIN, first.id)
     await office.schedule()
     assert await office.outcome(run) == ("running", "2 of 4 steps succeeded")
     left, join = await office.end_all()
@@ -313,7 +313,7 @@ async def test_a_workflow_is_running_while_a_superseded_run_is_still_active(offi
     await office.job("second", after=after("first"), overlap="allow")
     run = await office.start("first")
     await office.end("first")
-    await office.services.flows.rerun(ADMIN, run)
+    await office.services.reruns.rerun(ADMIN, run)
     await office.schedule()
     await office.end("first")
     newer = office.running("second")[-1]
@@ -333,7 +333,7 @@ async def test_a_join_follows_a_resume_after_the_state_forgot_the_workflow(offic
     await office.start("start")
     await office.end_all()
     assert run not in office.state.flows
-    await office.services.flows.go_on(ADMIN, failed.id)
+    await office.services.reruns.resume(ADMIN, failed.id)
     await office.schedule()
     assert [it.job for it in await office.end_all()] == ["left", "join"]
     assert (await office.outcome(run))[0] == "succeeded"
@@ -357,10 +357,10 @@ async def test_a_second_resume_with_other_values_is_refused(office):
     await office.job("work", parameters=[{"name": "X"}])
     run = await office.start("work")
     await office.end("work", "failed")
-    first = await office.services.flows.go_on(ADMIN, run, parameters={"X": "a"})
-    assert await office.services.flows.go_on(ADMIN, run, parameters={"X": "a"}) == first
+    first = await office.services.reruns.resume(ADMIN, run, parameters={"X": "a"})
+    assert await office.services.reruns.resume(ADMIN, run, parameters={"X": "a"}) == first
     with pytest.raises(Conflict, match=first["id"]):
-        await office.services.flows.go_on(ADMIN, run, parameters={"X": "b"})
+        await office.services.reruns.resume(ADMIN, run, parameters={"X": "b"})
 
 
 @pytest.mark.parametrize("limit", [1, 2, 4])
@@ -370,7 +370,7 @@ async def test_pages_of_a_jobs_runs_list_reruns_newest_first(office, limit):
         run = await office.start("work")
         for _ in range(4):
             await office.end("work")
-            await office.services.flows.rerun(ADMIN, run)
+            await office.services.reruns.rerun(ADMIN, run)
             await office.schedule()
         await office.end("work")
     listed, cursor = [], ""
@@ -387,7 +387,7 @@ async def test_a_rerun_supersedes_the_earlier_run_after_the_clock_was_set_back(o
     await office.end("start")
     await office.end_all()
     office.clock.step(-300)
-    await office.services.flows.rerun(ADMIN, office.runs("left")[0].id)
+    await office.services.reruns.rerun(ADMIN, office.runs("left")[0].id)
     await office.schedule()
     await office.end("left", "failed")
     assert sorted(states(office, "join")) == ["skipped dependency_failed", "succeeded"]
@@ -402,7 +402,7 @@ async def test_the_step_of_a_removed_node_is_not_rerun_on_the_other_nodes(office
     step = next(it for it in await office.end_all() if (it.job, it.node) == ("install", "n3"))
     await office.do(RemoveNode(at=office.clock.now(), name="n3", force=True))
     with pytest.raises(Conflict, match="no longer in the cluster"):
-        await office.services.flows.rerun(ADMIN, step.id)
+        await office.services.reruns.rerun(ADMIN, step.id)
 
 
 async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(office):
@@ -418,7 +418,7 @@ async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(
     await office.end_all()
     assert (await office.outcome(run))[0] == "failed"
     office.state.level = 4
-    await office.services.flows.rerun(ADMIN, run)
+    await office.services.reruns.rerun(ADMIN, run)
     await office.schedule()
     assert (await office.end_all())[-1].environment == {"DRY_RUN": "true"}
     assert (await office.outcome(run))[0] == "succeeded"
@@ -439,8 +439,8 @@ async def test_a_join_gets_the_value_that_a_resume_changed_whichever_branch_ends
     await office.start("start", parameters={"X": "old"})
     await office.end("start")
     left, right = [await office.end(name, "failed") for name in ("left", "right")]
-    await office.services.flows.go_on(ADMIN, left.id, parameters={"X": "new"})
-    await office.services.flows.go_on(ADMIN, right.id)
+    await office.services.reruns.resume(ADMIN, left.id, parameters={"X": "new"})
+    await office.services.reruns.resume(ADMIN, right.id)
     await office.schedule()
     for name in order:
         await office.end(name)
@@ -457,7 +457,7 @@ async def test_a_rerun_passes_on_the_files_that_only_a_later_step_declares(offic
     await office.job("last", parameters=[second], after=after("middle"))
     await office.start("start", files={name: GivenFile(name, content()) for name in "AB"})
     _, middle, last = await office.end_all()
-    await office.services.flows.rerun(ADMIN, middle.id)
+    await office.services.reruns.rerun(ADMIN, middle.id)
     await office.schedule()
     assert (await office.end_all())[-1].given == last.given
     assert last.given.names == {"B": "B"}
@@ -470,7 +470,7 @@ async def test_a_given_value_reaches_every_step_that_declares_it(office):
     await office.start("export", parameters={"DRY_RUN": True})
     dry = {"DRY_RUN": "true"}
     assert [run.environment for run in await office.end_all()] == [dry, {}, dry]
-    await office.services.flows.rerun(ADMIN, office.runs("between")[0].id)
+    await office.services.reruns.rerun(ADMIN, office.runs("between")[0].id)
     await office.schedule()
     assert [run.environment for run in await office.end_all()] == [{}, dry]
 
@@ -484,7 +484,7 @@ async def test_a_value_that_a_resume_changes_reaches_later_steps_but_a_default_d
     assert [run.environment["X"] for run in await office.end_all()] == ["a", "b"]
     run = await office.start("first")
     await office.end("first", "failed")
-    await office.services.flows.go_on(ADMIN, run, parameters={"X": "c"})
+    await office.services.reruns.resume(ADMIN, run, parameters={"X": "c"})
     await office.schedule()
     assert [run.environment["X"] for run in await office.end_all()] == ["c", "c"]
 
@@ -526,7 +526,7 @@ async def test_a_rerun_cancels_the_approval_request_that_it_makes_outdated(offic
     await office.job("deploy", after=after("build"), approver="operator", approve_in_workflow=True)
     run = await office.start("build")
     await office.end("build")
-    await office.services.flows.rerun(ADMIN, run)
+    await office.services.reruns.rerun(ADMIN, run)
     await office.schedule()
     await office.end("build")
     assert states(office, "deploy") == ["killed requested", "pending"]

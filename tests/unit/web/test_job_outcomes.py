@@ -107,7 +107,7 @@ async def test_a_job_succeeds_when_its_retry_does_whatever_the_ids(door):
     for number in range(8):
         job = await door.office.job(f"job{number}")
         failed = await door.office.ran(job["name"], state="failed")
-        retry = await door.office.services.flows.go_on(ADMIN, failed)
+        retry = await door.office.services.reruns.resume(ADMIN, failed)
         await finish(door.office, *active(door.office))
         runs = await door.get(f"/api/v1/runs?job={job['name']}")
         assert [run["id"] for run in runs["items"]] == [retry["id"], failed]
