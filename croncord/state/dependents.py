@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Dependency, Job, JobSpec
-from croncord.domain.outcome import conditions, result_of
+from croncord.domain.outcome import Result, conditions, result_of
 from croncord.domain.run import Inherited, Run, run_id
 from croncord.state.command import Command
 from croncord.state.inheritance import lane_after, passed_on, with_inheritance
@@ -25,8 +25,8 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
 
     A run that a rule skipped starts nothing, unless the rule was that its own upstream job had failed.
     """
-    upstream, result = state.jobs.get(ended.job_id), result_of(ended)
-    if upstream is None or not starts_dependents(ended) or result == "skipped":
+    upstream, result = state.jobs.get(ended.job_id), downstream_result(ended)
+    if upstream is None or not ended.fire_dependents or result == "skipped":
         return
     for job in state.jobs_after(upstream.name):
         wanted = conditions(job)[upstream.name]
@@ -51,11 +51,11 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         yield from decide_step(state, job, row, starts=starts)
 
 
-def starts_dependents(ended: Run) -> bool:
-    """Whether the end of a run counts downstream. Canceling a backfill starts no failure handlers."""
+def downstream_result(ended: Run) -> Result:
+    """Return how a finished run counts downstream. Canceling a backfill starts no failure handlers."""
     is_unstarted = ended.claimed_at is None and not ended.attempts
     is_canceled = ended.inherited.is_backfill and ended.state is RunState.KILLED and is_unstarted
-    return ended.fire_dependents and not is_canceled
+    return "skipped" if is_canceled else result_of(ended)
 
 
 def _has_same_nodes(upstream: Job, job: Job) -> bool:

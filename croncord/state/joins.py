@@ -14,7 +14,7 @@ from croncord.domain.model import Job
 from croncord.domain.outcome import Result, conditions, newest_in_slots, result_of, slots_overlap
 from croncord.domain.run import Flow, FlowEnd, Run, StepEnd
 from croncord.state.command import Command
-from croncord.state.dependents import decide_step, new_step, starts_dependents
+from croncord.state.dependents import decide_step, downstream_result, new_step
 from croncord.state.inheritance import lane_after, merged, passed_on
 from croncord.state.state import ClusterState
 
@@ -33,7 +33,7 @@ def joins_after(state: ClusterState, job: Job) -> list[Job]:
 def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Remember the end of a run for its joins; returns the ids of the joins that may be ready now."""
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
-    joins = joins_after(state, upstream) if upstream and starts_dependents(ended) else []
+    joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
     if joins and (state.level >= 4 or result_of(ended) != "skipped"):
         before = flow.ends.get(ended.job_id)
         end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
@@ -49,7 +49,7 @@ def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
         steps[run.id] = StepEnd(
             run=run.id,
             slot=run.slot,
-            result=result_of(run),
+            result=downstream_result(run),
             generation=run.inherited.generation,
             decided_at=run.decided_at,
         )

@@ -85,6 +85,18 @@ async def test_canceling_a_backfill_cancels_its_queued_steps(office):
     assert office.runs("page") == []
 
 
+async def test_a_join_does_not_start_with_the_nodes_that_ran_before_a_backfill_was_canceled(office):
+    await office.job("collect", schedule="0 2 * * *", target=EVERY_NODE)
+    await office.job("merge", after=after("collect"), after_mode="all")
+    period = {"since": NOON - timedelta(days=1), "until": NOON}
+    backfills = office.services.backfills
+    backfill = await backfills.start(ADMIN, "collect", **period, fire_dependents=True)
+    await office.schedule()
+    await backfills.cancel(ADMIN, "collect", backfill["id"])
+    assert [run.job for run in await office.end_all()] == ["collect"]
+    assert office.runs("merge") == []
+
+
 async def test_branches_that_share_a_lock_run_in_turn_and_the_join_follows(office):
     await diamond(office, locks=["warehouse"])
     run = await office.start("start")
