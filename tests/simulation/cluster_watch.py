@@ -169,7 +169,10 @@ class Dependents(Watch):
         if upstream is None or not row.fire_dependents:
             return
         bad = row.state in _BAD_END or row.reason is Reason.DEPENDENCY_FAILED
-        if not bad and row.state is not RunState.SUCCEEDED:
+        was_canceled = row.state is RunState.KILLED and not (row.claimed_at or row.attempts)
+        if (not bad and row.state is not RunState.SUCCEEDED) or (
+            was_canceled and row.inherited.is_backfill
+        ):
             return
         for job in self.state.jobs.values():
             if job.spec.after_mode == "all":

@@ -54,7 +54,7 @@ async def test_a_run_with_outdated_inputs_cannot_be_repeated(office):
     failed = await office.end("load", "failed")
     await rerun(office, first)
     await office.end_all()
-    for repeat in (office.services.flows.rerun, office.services.flows.go_on):
+    for repeat in (office.services.reruns.rerun, office.services.reruns.resume):
         with pytest.raises(Conflict, match="an earlier step has been repeated"):
             await repeat(ADMIN, failed.id)
 
