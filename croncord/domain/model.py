@@ -7,6 +7,7 @@ Instants are aware UTC with millisecond resolution.
 """
 
 import hashlib
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Final, Literal
 
@@ -17,6 +18,7 @@ from croncord.domain.notification import Notify
 
 SCRIPT_BYTES_MAX = 1024 * 1024
 MEGABYTE = 1024 * 1024
+_NAMED = 3
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=r"^[^/\x00-\x1f\x7f]+$")]
 Text = Annotated[str, msgspec.Meta(max_length=4000)]
@@ -390,6 +392,14 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     name: Name
     at: datetime
     by: str = ""
+
+
+def join_names(names: Iterable[str]) -> str:
+    """Return the first names in order, and how many more there are."""
+    first, more = sorted(names), ""
+    if len(first) > _NAMED:
+        more = f" and {len(first) - _NAMED} more"
+    return ", ".join(first[:_NAMED]) + more
 
 
 def script_sha256(script: str) -> str:

@@ -12,7 +12,7 @@ from graphlib import TopologicalSorter
 from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import Job
+from croncord.domain.model import Job, join_names
 from croncord.domain.run import Run
 
 Result = Literal["success", "failure", "skipped"]
@@ -35,7 +35,6 @@ _WORST_FIRST: Final = (
     RunState.SUCCEEDED,
 )
 _RANK: Final = {state: rank for rank, state in enumerate(_WORST_FIRST)}
-_NAMED: Final = 3
 
 T = TypeVar("T")
 
@@ -307,10 +306,10 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
             text = unmet or _did_not_run(results, "not_needed")
             return step("not_run" if has_failed else "not_needed", text)
         if absent := [name for name in wanted if results.get(name, "not_run") in _ABSENT]:
-            return step("not_run", f"{_names(absent)} did not run")
+            return step("not_run", f"{join_names(absent)} did not run")
     if active:
-        return step("open", f"waiting for {_names(active)}")
-    if any(_starts(wanted[name], result) for name, result in results.items()):
+        return step("open", f"waiting for {join_names(active)}")
+    if any(meets_condition(wanted[name], result) for name, result in results.items()):
         return step("not_run", "no run record")
     if text := _did_not_run(results, *_ABSENT):
         # A failure handler is not missing: the step that it guards did not fail.
@@ -322,7 +321,8 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
 _ABSENT: Final = ("skipped", "not_run")
 
 
-def _starts(wanted: Collection[str], result: StepResult) -> bool:
+def meets_condition(wanted: Collection[str], result: StepResult) -> bool:
+    """Whether an upstream job's result is one of those that start a job; see `conditions`."""
     return result in ("success", "failure") and ("always" in wanted or result in wanted)
 
 
@@ -341,19 +341,13 @@ def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
         for name, on in conditions(job).items()
         if name in earlier
         and earlier[name].result in ("success", "failure")
-        and not on & {"always", earlier[name].result}
+        and not meets_condition(on, earlier[name].result)
     }
     if failed := [name for name, result in ended.items() if result == "failure"]:
-        return f"cannot start: {_names(failed)} did not succeed"
-    return f"runs only if {_names(ended)} fails" if ended else ""
+        return f"cannot start: {join_names(failed)} did not succeed"
+    return f"runs only if {join_names(ended)} fails" if ended else ""
 
 
 def _did_not_run(results: Mapping[str, StepResult], *kinds: str) -> str:
     names = [name for name, result in results.items() if result in kinds]
-    return f"{_names(names)} did not run" if names else ""
-
-
-def _names(names: Iterable[str]) -> str:
-    ordered = sorted(names)
-    more = f" and {len(ordered) - _NAMED} more" if len(ordered) > _NAMED else ""
-    return ", ".join(ordered[:_NAMED]) + more
+    return f"{join_names(names)} did not run" if names else ""

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 import msgspec
 
 from croncord.domain.lifecycle import Reason
-from croncord.domain.model import Dependency, Job, JobSpec
+from croncord.domain.model import Dependency, Job, JobSpec, join_names
 from croncord.domain.run import Run
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees, sees_job_id
 from croncord.state.dependents import circle
-from croncord.state.state import ClusterState, join_names
+from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import upstream_ids
 
 _HIDDEN = "a job that you cannot access"

@@ -13,13 +13,13 @@ import msgspec
 
 from croncord.domain.credentials import Scope, Secret
 from croncord.domain.lifecycle import Trigger
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.repository_events import EVENT_VARIABLES
 from croncord.domain.run import Run
 from croncord.domain.validation import composed, look_alike_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.service.caller import Caller
-from croncord.state.state import ClusterState, join_names
+from croncord.state.state import ClusterState
 
 _LIKE_AN_ID = re.compile(r"[0-9a-f]{16}")
 

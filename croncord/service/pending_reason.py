@@ -6,13 +6,13 @@ from datetime import datetime
 from croncord.calendars import closed_by
 from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.model import Job
+from croncord.domain.model import Job, join_names
 from croncord.domain.outcome import event_order
 from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
 from croncord.state.overlapping import overlapping_runs
-from croncord.state.state import ClusterState, join_names
+from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
 

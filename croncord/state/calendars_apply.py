@@ -6,12 +6,12 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.model import Calendar
+from croncord.domain.model import Calendar, join_names
 from croncord.domain.notification import Notice
 from croncord.state.alerts import tell_cluster
 from croncord.state.commands import DeleteCalendar, PutCalendar, RecordCalendar
 from croncord.state.runs_apply import refuse_stale_term
-from croncord.state.state import ClusterState, Outcome, join_names, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 CALENDARS_MAX = 1000
 READ_AGAIN: Final = timedelta(hours=1)

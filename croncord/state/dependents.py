@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Dependency, Job, JobSpec
-from croncord.domain.outcome import Result, conditions, result_of
+from croncord.domain.outcome import Result, conditions, meets_condition, result_of
 from croncord.domain.run import Inherited, Run, run_id
 from croncord.state.command import Command
 from croncord.state.inheritance import lane_after, passed_on, with_inheritance
@@ -30,7 +30,7 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         return
     for job in state.jobs_after(upstream.name):
         wanted = conditions(job)[upstream.name]
-        starts = bool(wanted & {"always", result})
+        starts = meets_condition(wanted, result)
         if job.spec.after_mode == "all" or (not starts and "success" not in wanted):
             continue
         inherited = msgspec.structs.replace(

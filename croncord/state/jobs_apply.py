@@ -5,14 +5,14 @@ import msgspec
 
 from croncord.domain.level import reworded
 from croncord.domain.lifecycle import Reason
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.run import Kill
 from croncord.state.alerts import reset_alerts, unknown_channel
 from croncord.state.commands import DeleteJob, PauseJob, PutJob
 from croncord.state.dependents import circle
 from croncord.state.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.reconnecting import may_still_run
-from croncord.state.state import ClusterState, Outcome, join_names, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
 

@@ -11,7 +11,14 @@ from typing import Final
 import msgspec
 
 from croncord.domain.model import Job
-from croncord.domain.outcome import Result, conditions, newest_in_slots, result_of, slots_overlap
+from croncord.domain.outcome import (
+    Result,
+    conditions,
+    meets_condition,
+    newest_in_slots,
+    result_of,
+    slots_overlap,
+)
 from croncord.domain.run import Flow, FlowEnd, Run, StepEnd
 from croncord.state.command import Command
 from croncord.state.dependents import decide_step, downstream_result, new_step
@@ -119,7 +126,7 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     row = _with_joined(state, row, [flow.ends[each.id] for each in upstream])
     starts = True
     for name, result in results.items():
-        if wanted[name] & {"always", result}:
+        if meets_condition(wanted[name], result):
             continue
         if "success" not in wanted[name]:
             return []

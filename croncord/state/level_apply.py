@@ -6,12 +6,12 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.level import FIRST_RELEASES, LEVEL, needed_level
-from croncord.domain.model import Node, SavedView
+from croncord.domain.model import Node, SavedView, join_names
 from croncord.errors import Conflict
 from croncord.state.command import Command
 from croncord.state.commands import PutView, RaiseLevel
 from croncord.state.runs_apply import refuse_stale_term
-from croncord.state.state import ClusterState, Outcome, join_names, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 _CLUSTER: Final = "cluster"
 _VIEW: Final = "level"

@@ -5,6 +5,7 @@ import msgspec
 
 from croncord.domain.level import reworded
 from croncord.domain.lifecycle import RunState
+from croncord.domain.model import join_names
 from croncord.domain.notification import Delivery, DeliveryAttempt, Notice, Watch
 from croncord.domain.notify_rules import (
     KEPT_FOR,
@@ -40,7 +41,7 @@ from croncord.state.notify_commands import (
 )
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.runs_apply import refuse_stale_term
-from croncord.state.state import ClusterState, Outcome, join_names, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 CHANNELS_MAX = 200
 ATTEMPTS_KEPT = 10

@@ -1,8 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What the commands about secrets do to the state. Their values are sealed before they come here."""
 
+from croncord.domain.model import join_names
 from croncord.state.access_commands import DeleteSecret, PutSecret
-from croncord.state.state import ClusterState, Outcome, join_names, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 
 SECRETS_MAX = 1000
 

@@ -27,7 +27,6 @@ LOST_KEPT = 1000
 KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
 DELETED_OF_NAME = 10
-_NAMED = 3
 _QUEUE_ORDER = attrgetter("nominal_time", "decided_at", "id")
 
 T = TypeVar("T", str, tuple[datetime, str])
@@ -54,14 +53,6 @@ class Outcome(msgspec.Struct, frozen=True):
 def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:
     """Refuse a command. Below feature level 4, `apply` returns the wording `before`, if given."""
     return Outcome(refusal=Refusal(code, message, field), old_message=before)
-
-
-def join_names(names: Iterable[str]) -> str:
-    """Return the first names in order, and how many more there are."""
-    first, more = sorted(names), ""
-    if len(first) > _NAMED:
-        more = f" and {len(first) - _NAMED} more"
-    return ", ".join(first[:_NAMED]) + more
 
 
 class ClusterState(RecentRuns):

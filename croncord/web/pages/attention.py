@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from croncord.domain.lifecycle import Reason
+from croncord.domain.model import join_names
 from croncord.domain.outcome import StepOutcome
 from croncord.errors import NotFound
 from croncord.service.caller import Caller
@@ -11,7 +12,6 @@ from croncord.service.job_troubles import TroubledJob
 from croncord.service.lookup import sees_job_id
 from croncord.service.services import Services
 from croncord.service.views import Json, run_json
-from croncord.state.state import join_names
 
 _SHOWN = 10
 
