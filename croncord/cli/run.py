@@ -18,7 +18,7 @@ from croncord.cli.output import (
     state_colour,
 )
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
-from croncord.cli.run_approval import add_verbs_approval
+from croncord.cli.run_approval import add_verbs_approval, say_inputs
 from croncord.cli.run_files import add_verb_files
 from croncord.cli.run_flow import add_verbs_flow
 from croncord.cli.run_log import add_verb_log
@@ -188,6 +188,7 @@ async def show_run(client: Client, args: argparse.Namespace) -> None:
     if len((outcome := run.get("outcome", {})).get("runs", ())) > 1:
         say(f"Overall: {outcome['summary']}.")
     say_facts(_facts(run, datetime.now(UTC)))
+    say_inputs(run)
     if run.get("excerpt"):
         say("last log lines:")
         for line in str(run["excerpt"]).splitlines():

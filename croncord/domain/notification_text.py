@@ -31,6 +31,7 @@ _DROPPED_BECAUSE = {
     "cluster_paused": "the cluster was paused",
     "calendar": "a calendar blocked it",
     "outside_dates": "it was outside the job's start and end dates",
+    "permission_revoked": "its requester is no longer allowed to run the job",
     "expired": "it expired before it could start",
 }
 _CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
@@ -87,7 +88,9 @@ def circumstances(notice: Notice) -> list[str]:
         lines.append(f"Scheduled for {_clock(notice.nominal_time)}{where}{attempt}.")
     if _is_repeating_skip(notice):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
-    if notice.detail and notice.kind != "unusual":
+    if notice.kind == "approval":
+        lines += notice.detail.split("\n")
+    elif notice.detail and notice.kind != "unusual":
         lines.append(f"Sent by {notice.detail}." if notice.kind == "test" else notice.detail)
     return [readable(line) for line in lines]
 

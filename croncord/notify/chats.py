@@ -1,7 +1,7 @@
 """Chats and phones that people read: each gets a notice in the form that its documentation asks for.
 
 Nothing in a notice can call a whole channel, whatever a job prints. The end of the output is shortened
-to what the service takes; of the rest nothing is lost.
+to what the service takes. If the rest is still too long, its last lines are replaced by their number.
 """
 
 import json
@@ -152,7 +152,7 @@ async def ntfy(to: Address, told: Told) -> Receipt:
     """Publish as JSON, which goes to the server itself, with the topic in the message."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
     is_good = told.notice.kind in ("recovery", "success", "quorum", "test")
-    lines = "\n".join(circumstances(told.notice))
+    lines = _first_lines(circumstances(told.notice), 3900, _utf8)
     said = _fitting(output(told.notice), 3900 - _utf8(lines), _utf8)
     body: dict[str, Any] = {
         "topic": topic,
@@ -174,8 +174,9 @@ async def ntfy(to: Address, told: Told) -> Receipt:
 
 
 def _head(told: Told) -> str:
-    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice), told.link]
-    return "\n".join(filter(None, lines))
+    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
+    words = _first_lines(lines, 4095 - _utf16(told.link), _utf16)
+    return "\n".join(filter(None, (words, told.link)))
 
 
 def _message(
@@ -189,11 +190,14 @@ def _message(
 
     `marks` are characters that the chat would take for formatting outside of it.
     """
+
+    def plain(words: str) -> str:
+        return escaped(words) if marks is None else marks.sub(r"\\\1", escaped(words))
+
     lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
-    words = escaped("\n".join(lines))
-    if marks is not None:
-        words = marks.sub(r"\\\1", words)
-    head = "\n".join(filter(None, (words, escaped(told.link))))
+    link = escaped(told.link)
+    words = _first_lines(lines, most - _utf16(link) - 1, lambda part: _utf16(plain(part)))
+    head = "\n".join(filter(None, (plain(words), link)))
 
     def code(said: str) -> str:
         return escaped(said.replace(_FENCE, f"``{_BREAK}`"))
@@ -201,6 +205,15 @@ def _message(
     room = most - _utf16(head) - 2 * len(_FENCE) - 3
     said = code(_fitting(output(told.notice), room, lambda part: _utf16(code(part))))
     return f"{head}\n{_FENCE}\n{said}\n{_FENCE}" if said else head
+
+
+def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str:
+    """Return as many whole lines as fit, at least one, and say how many are left out."""
+    text, kept = "\n".join(lines), len(lines)
+    while kept > 1 and size(text) > room:
+        kept -= 1
+        text = "\n".join((*lines[:kept], f"… and {len(lines) - kept} more lines"))
+    return text
 
 
 def _fitting(said: str, room: int, size: Callable[[str], int]) -> str:

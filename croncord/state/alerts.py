@@ -12,6 +12,7 @@ from itertools import chain, count
 import msgspec
 
 from croncord.domain.alert_rules import judge_run, with_alert
+from croncord.domain.approval_text import input_lines
 from croncord.domain.gates import gates_of, source_of
 from croncord.domain.level import reworded
 from croncord.domain.lifecycle import RunState
@@ -29,6 +30,8 @@ PENDING_MAX = 5000
 FINISHED_KEPT = 500
 EXCERPT_CHARACTERS = 1000
 _DETAIL_CHARACTERS = 500
+_INPUT_CHARACTERS = 80
+_INPUTS_MAX = 40
 _NOTHING = Watch()
 
 
@@ -195,17 +198,27 @@ def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> N
     """Make the notice of a run that waits for a second person."""
     if run.approval is None or job.spec.notify.muted:
         return
-    told = [f"{name}={value}" for name, value in run.environment.items()]
-    told += [f"{secret.name}: a secret" for secret in run.secrets]
-    values = f" with {', '.join(told)}" if told else ""
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
-    detail = reworded(
-        state.level,
-        f"{run.by or 'An upstream job'} requested this run{values[:_DETAIL_CHARACTERS]}. The request expires at {until}.",
-        before=f"{run.by or 'Somebody'} asked for it{values[:_DETAIL_CHARACTERS]}; it waits until {until}.",
-    )
-    notice = msgspec.structs.replace(_of_row(run, job, at, kind="approval"), detail=detail)
-    tell(state, job, notice, at)
+    describe = _approval_request if state.level >= 4 else _old_approval_request
+    notice = _of_row(run, job, at, kind="approval")
+    tell(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
+
+
+def _approval_request(run: Run, until: str) -> str:
+    secrets, files = [it.name for it in run.secrets], run.given.names if run.given else {}
+    lines = input_lines(run.environment, secrets, files, _INPUT_CHARACTERS)
+    if len(lines) > _INPUTS_MAX:
+        lines[_INPUTS_MAX:] = [f"… and {len(lines) - _INPUTS_MAX} more; see the run's page"]
+    head = f"{run.by or 'An upstream job'} requested this run. The request expires at {until}."
+    return "\n".join((head, *lines))
+
+
+def _old_approval_request(run: Run, until: str) -> str:
+    """Return the text that is stored below feature level 4."""
+    inputs = [f"{name}={value}" for name, value in run.environment.items()]
+    inputs += [f"{secret.name}: a secret" for secret in run.secrets]
+    values = f" with {', '.join(inputs)}"[:_DETAIL_CHARACTERS] if inputs else ""
+    return f"{run.by or 'Somebody'} asked for it{values}; it waits until {until}."
 
 
 def tell_of_unusual(state: ClusterState, job: Job, run: Run, at: datetime) -> None:

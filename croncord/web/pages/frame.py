@@ -15,6 +15,7 @@ from jinja2.runtime import Context
 
 import croncord
 from croncord.domain import job_fields
+from croncord.domain.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
 from croncord.ports import RunLogs
 from croncord.schedule import zone_info
@@ -73,6 +74,7 @@ def setup_templates(app: web.Application) -> None:
         "offset": format.offset_words,
         "look": format.look,
         "reason": format.reason_words,
+        "quoted": quoted,
         "sentence": format.sentence,
         "notice_kind": format.notice_kind,
         "schedule_words": schedule_words,

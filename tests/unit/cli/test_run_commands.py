@@ -432,7 +432,11 @@ def test_somebody_else_approves_a_run(croncord, node):
     status, _, err = croncord("run", "approve", own)
     assert status != 0
     assert "you cannot approve a run that you started" in err
-    node.do(node.office.run("load"))
+    node.do(node.office.run("load", environment={"AMOUNT": "99999", "NOTE": f"a\n{' ' * 600}b"}))
     (run,) = set(node.state.open_runs) - {own}
-    assert croncord("run", "approve", run) == (0, f"Run {run} of load was approved.\n", "")
+    inputs = f'inputs:\n  AMOUNT="99999"\n  NOTE="a\\n{" " * 600}b"\n'
+    assert inputs in croncord("run", "show", run)[1]
+    request = "user:ada requested a run of load (version 1).\n"
+    approved = f"Run {run} of load was approved.\n"
+    assert croncord("run", "approve", run) == (0, request + inputs + approved, "")
     assert croncord("run", "reject", own, "--note", "no")[1] == f"Run {own} of load was rejected.\n"

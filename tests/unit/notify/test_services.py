@@ -9,6 +9,7 @@ from notice_servers import http_sink
 from sample_services import CLUSTER_SECRET
 from service_mocks import CHAT, KEY, RULES, odd_output, service
 
+from croncord.domain.approval_text import input_lines
 from croncord.domain.channel_kinds import KINDS, service_at
 from croncord.domain.notification import (
     CHANNEL_SEAL,
@@ -92,6 +93,16 @@ async def test_a_service_takes_the_end_of_any_output(senders, kind, characters):
         told = delivery(excerpt=said, job="<!channel> @here `x`", detail="a\nb " * 100)
         await senders.send(state(), channel(kind, there.url), told)
     assert "the last line" in there.shown[0]
+
+
+@pytest.mark.parametrize("kind", SERVICES)
+async def test_an_approval_request_with_long_values_is_delivered_and_marks_omissions(senders, kind):
+    values = {"AMOUNT": "99999"} | {f"NOTE{number}": "*€" * 400 for number in range(39)}
+    detail = "\n".join(input_lines(values, (), {}, 80))
+    with service(kind) as there:
+        await senders.send(state(), channel(kind, there.url), delivery("approval", detail=detail))
+    assert "99999" in there.shown[0]
+    assert "NOTE38" in there.shown[0] or "more lines" in there.shown[0]
 
 
 @pytest.mark.parametrize("kind", ["pagerduty", "opsgenie"])

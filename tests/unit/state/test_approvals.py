@@ -7,6 +7,7 @@ from croncord.domain.credentials import JobAddress
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, Target
 from croncord.domain.notification import Channel, Notify
+from croncord.domain.notification_text import text
 from croncord.state.access_commands import PutJobAddress
 from croncord.state.commands import (
     Assignment,
@@ -151,8 +152,24 @@ def test_the_channels_of_the_job_are_told_once(muted):
         (notice,) = notices
         assert (notice.kind, notice.run_id) == ("approval", run.id)
         assert notice.detail == (
-            "user:ada requested this run with CUSTOMER=4711. The request expires at 2026-11-25 12:00 UTC."
+            "user:ada requested this run. The request expires at 2026-11-25 12:00 UTC.\n"
+            'CUSTOMER="4711"'
         )
+
+
+def test_a_padded_value_cannot_hide_or_imitate_another_in_the_notification():
+    cluster = Cluster()
+    channel = Channel(name="ops", kind="webhook", shown="", updated_at=at(0), updated_by="")
+    cluster.do(PutChannel(at=at(0), channel=channel))
+    job = cluster.add_job("pay", "@manual", approver="admin", notify=Notify(channels=("ops",)))
+    note = 'rent"\nAMOUNT="10"\u2028https://example.org/runs/1\r'.ljust(900)
+    cluster.trigger(job, environment={"NOTE": note, "AMOUNT": "99999"})
+    (delivery,) = cluster.state.deliveries.values()
+    start = r'NOTE="rent\"\nAMOUNT=\"10\"\u2028https://example.org/runs/1\r'
+    assert sorted(text(delivery.notice).splitlines()[3:]) == [
+        'AMOUNT="99999"',
+        f'{start}{" " * 35}"… (shortened from 900 characters)',
+    ]
 
 
 def test_it_waits_on_in_a_snapshot():

@@ -1,3 +1,4 @@
+import html
 import re
 from datetime import timedelta
 from io import BytesIO
@@ -345,6 +346,17 @@ async def test_a_job_after_another_without_newer_fields_has_its_page(visitor):
     await visitor.sign_in("viewer")
     await visitor.office.job("load", after=[{"job": "extract"}])
     assert "Depends on" in await visitor.text("/jobs/load")
+
+
+async def test_the_approval_card_shows_every_value_in_full_and_quoted(visitor):
+    await visitor.office.job("pay", approver="operator")
+    values = {"NOTE": f'rent"\nAMOUNT="10{" " * 600}\u202e', "AMOUNT": "99999"}
+    run = await visitor.office.run("pay", environment=values)
+    await visitor.sign_in("operator")
+    card = (await visitor.text(f"/runs/{run['id']}")).split('id="approval-title"')[1]
+    card = html.unescape(card.partition("</section>")[0])
+    assert f'>NOTE="rent\\"\\nAMOUNT=\\"10{" " * 600}\\u202e"<' in card
+    assert '>AMOUNT="99999"<' in card
 
 
 async def test_a_second_person_approves_a_run_on_its_page(visitor):
