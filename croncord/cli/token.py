@@ -27,7 +27,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "croncord token create ci --tag team-a --scope run --expires 30d",
     )
     create.add_argument("name", metavar="NAME", help="token name, such as the system that uses it")
-    add_reach_options(create, otherwise="operator if --scope is run or edit, otherwise viewer")
+    add_reach_options(
+        create, otherwise="operator if --scope is run, approve or edit, otherwise viewer"
+    )
     create.add_argument(
         "--scope",
         action="append",
@@ -66,7 +68,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 async def create_token(client: Client, args: argparse.Namespace) -> None:
     """Print a new token, alone on standard output."""
-    otherwise = "operator" if {"run", "edit"} & {*args.scopes} else "viewer"
+    otherwise = "operator" if {"run", "approve", "edit"} & {*args.scopes} else "viewer"
     body: dict[str, Any] = {"name": args.name, **reach_fields(args, otherwise)}
     if args.scopes:
         body["scopes"] = args.scopes

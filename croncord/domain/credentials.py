@@ -17,8 +17,8 @@ from croncord.domain.repository_hook import RepositoryHook
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
 Role = Literal["viewer", "operator", "admin"]
 JobRole = Literal["viewer", "operator"]
-Scope = Literal["read", "run", "edit", "admin"]
-"""`run` and `edit` include `read`; `admin` includes everything."""
+Scope = Literal["read", "run", "approve", "edit", "admin"]
+"""`run`, `approve` and `edit` include `read`; `admin` includes everything."""
 Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)]
 SystemUser = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 SystemUsers = Annotated[tuple[SystemUser, ...], msgspec.Meta(max_length=50)]
@@ -72,11 +72,13 @@ class Token(Value, frozen=True, kw_only=True):
     expires_at: datetime | None = None
     grants: Grants = ()
     """Empty: the role holds for all jobs. Else jobs are reached by these only."""
-    scopes: Scopes = ()
+    scopes: Annotated[Scopes, since(4, "approve")] = ()
     """Empty: whatever the role allows."""
     prefix: str = ""
     """The first characters of the key, to tell it from others."""
     rotated_at: datetime | None = None
+    owners: Annotated[tuple[str, ...], since(4)] = ()
+    """Whom it counts as in approvals; see `croncord.state.accounts.owners_of`."""
 
 
 AddressPurpose = Literal["start", "report"]

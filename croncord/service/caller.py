@@ -20,15 +20,23 @@ _GIVES = MappingProxyType(
     {
         "read": frozenset({"read"}),
         "run": frozenset({"read", "run"}),
+        "approve": frozenset({"read", "approve"}),
         "edit": frozenset({"read", "edit"}),
-        "admin": frozenset({"read", "run", "edit", "admin"}),
+        "admin": frozenset({"read", "run", "approve", "edit", "admin"}),
     }
 )
 """What each scope lets a token do."""
 _NEEDS: MappingProxyType[Scope, Role] = MappingProxyType(
-    {"read": "viewer", "run": "operator", "edit": "operator", "admin": "admin"}
+    {
+        "read": "viewer",
+        "run": "operator",
+        "approve": "operator",
+        "edit": "operator",
+        "admin": "admin",
+    }
 )
 """The smallest role that each act takes."""
+_OPERATOR_SCOPES: tuple[Scope, ...] = ("run", "approve", "edit")
 _ACTS: MappingProxyType[Role, Scope] = MappingProxyType(
     {"viewer": "read", "operator": "edit", "admin": "admin"}
 )
@@ -56,6 +64,11 @@ class Caller:
     def is_limited(self) -> bool:
         """Whether there may be jobs that do not exist for the caller."""
         return bool(self.grants) and not any(not grant.tags for grant in self.grants)
+
+    @property
+    def has_admin_role(self) -> bool:
+        """Whether the caller is an admin, whatever its scopes allow."""
+        return self.role == "admin" and not self.grants
 
     # What belongs to no job
 
@@ -140,7 +153,7 @@ class Caller:
         The service checks what exactly.
         """
         if role == "operator":
-            if not (self.may(role) or self.may_some_job("run") or self.may_some_job("edit")):
+            if not (self.may(role) or any(map(self.may_some_job, _OPERATOR_SCOPES))):
                 raise self._refused(role, "edit")
         else:
             self.require(role)

@@ -21,6 +21,7 @@ from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.service.access import AccessService
+from croncord.service.approval_guards import may_report, require_ping_url
 from croncord.service.caller import Caller
 from croncord.service.flows import FlowService
 from croncord.service.given_files import Files, GivenFile
@@ -133,6 +134,8 @@ class JobAddressService:
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         wanted = read_fields(NewJobAddress, fields)
+        if wanted.purpose == "report":
+            require_ping_url(caller, job)
         name = wanted.name
         if errors := [*name_errors(name), *look_alike_errors(name), *_option_errors(wanted)]:
             raise Invalid(errors)
@@ -177,12 +180,10 @@ class JobAddressService:
 
     def _view(self, job: Job, address: JobAddress) -> Json:
         maker = self._access.maker(address.created_by, address.created_at)
-        may_run = maker is not None and maker.may_job("run", job.spec.tags)
-        problem = "" if may_run else _problem(address)
         hook = address.repository
         view = JobAddressView.of(
             address,
-            problem=problem,
+            problem=_problem(job, address, maker),
             sender=hook.sender if hook else "generic",
             events=list(hook.events) if hook else [],
             branches=list(hook.branches) if hook else [],
@@ -299,11 +300,8 @@ class JobAddressService:
         """Return as whom the address starts its job. Raises Forbidden, NotFound."""
         job = self._state_client.state.jobs.get(job_id)
         maker = self._access.maker(address.created_by, address.created_at)
-        if job is None or maker is None or not maker.may_job("run", job.spec.tags):
-            raise Forbidden(
-                _problem(address),
-                hint="Ask a user who is allowed to run the job to create a new URL.",
-            )
+        if (problem := _problem(job, address, maker)) or maker is None:
+            raise Forbidden(problem, hint="Ask a user with that permission to create a new URL.")
         name = f"address:{address.name}"
         return replace(maker, name=name, address=remote, scopes=("run",), session=None)
 
@@ -348,8 +346,14 @@ def _scoped_key(address: JobAddress, key: str) -> str:
     return f"{address.id}#{sha256(key)}" if fits_alone else scoped
 
 
-def _problem(address: JobAddress) -> str:
-    return f"this URL was created by {address.created_by}, who is no longer allowed to run the job"
+def _problem(job: Job | None, address: JobAddress, creator: Caller | None) -> str:
+    """Say why a URL does not work; empty if it does."""
+    created = f"this URL was created by {address.created_by}"
+    if job is None or creator is None or not creator.may_job("run", job.spec.tags):
+        return f"{created}, who is no longer allowed to run the job"
+    if address.purpose == "report" and not may_report(creator, job):
+        return f"{created}, who is not allowed to edit the job, and the job requires approval"
+    return ""
 
 
 def _proof(address: JobAddress, run_id: str) -> str:

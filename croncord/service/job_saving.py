@@ -8,6 +8,7 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.parameters import preset_values
 from croncord.domain.ticks import first_undecided
 from croncord.errors import Invalid
+from croncord.service.approval_guards import require_change, require_deletion
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import refused_in_reach, with_hidden_upstream
 from croncord.service.lookup import naming_errors, plainly_named, require_definition
@@ -46,6 +47,7 @@ async def save_job(
 
     def command(at: datetime) -> PutJob:
         old = store.state.jobs.get(job_id)
+        require_change(caller, old, spec)
         return PutJob(
             at=at,
             by=caller.name,
@@ -70,7 +72,8 @@ async def delete_job(
     kill: bool = False,
     expect_version: int | None = None,
 ) -> None:
-    """Delete a job that the caller may edit. Raises Conflict."""
+    """Delete a job that the caller may edit. Raises Forbidden and Conflict."""
+    require_deletion(caller, store.state.jobs.get(job_id))
     with refused_in_reach(store.state, caller, job_id):
         await store.propose(
             lambda at: DeleteJob(

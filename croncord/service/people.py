@@ -83,7 +83,7 @@ class PeopleService:
             raise Invalid(errors)
         _refuse_empty_tags(fields, wanted.grants)
         grants = wanted.grants or ()
-        does: Role = "operator" if {"run", "edit"} & {*wanted.scopes} else "viewer"
+        does: Role = "operator" if {"run", "approve", "edit"} & {*wanted.scopes} else "viewer"
         role = role_with(wanted.role, wanted.grants, otherwise=does)
         _check_scopes(role, grants, wanted.scopes)
         secret, token_id = new_secret(), secrets.token_hex(6)
@@ -295,6 +295,7 @@ def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
     has: dict[Scope, bool] = {
         "read": True,
         "run": is_operator,
+        "approve": is_operator,
         "edit": is_operator,
         "admin": role == "admin",
     }

@@ -9,6 +9,7 @@ from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import MEGABYTE, JobSpec
 from croncord.domain.run import run_id
 from croncord.errors import Conflict
+from croncord.service.approval_guards import require_test_run
 from croncord.service.caller import Caller
 from croncord.service.lookup import find_job, require_definition
 from croncord.service.patterns import PatternChecker
@@ -50,6 +51,7 @@ class TrialService:
         old = find_job(agreed, caller, ref, "edit", missing_ok=True)
         require_definition(agreed, caller, spec, old)
         caller.require_job("run", spec.tags)
+        require_test_run(old)
         trials = sum(run.trigger is Trigger.TRIAL for run in agreed.open_runs.values())
         if trials >= TRIALS_AT_ONCE:
             raise Conflict(

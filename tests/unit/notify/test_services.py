@@ -95,7 +95,7 @@ async def test_a_service_takes_the_end_of_any_output(senders, kind, characters):
     assert "the last line" in there.shown[0]
 
 
-@pytest.mark.parametrize("kind", SERVICES)
+@pytest.mark.parametrize("kind", sorted(SERVICES.keys() - {"pagerduty"}))  # shows only a summary
 async def test_an_approval_request_with_long_values_is_delivered_and_marks_omissions(senders, kind):
     values = {"AMOUNT": "99999"} | {f"NOTE{number}": "*€" * 400 for number in range(39)}
     detail = "\n".join(input_lines(values, (), {}, 80))
