@@ -21,6 +21,7 @@ from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.credentials import Token
 from croncord.domain.level import LEVEL
 from croncord.domain.model import Node, NodeRole
+from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown
 from croncord.reasons import cannot_listen, os_error_text
 from croncord.schedule import tzdata_version
@@ -220,7 +221,7 @@ class Introduction:
         ]
         node = self._node()
         known = state.nodes.get(node.name)
-        if known is None or not says_the_same(node, known):
+        if known is None or not says_the_same(node, known, state.level):
             found.append(PutNode(at=now, by=by, node=node))
         return found
 
@@ -260,9 +261,10 @@ _NOT_ITS_OWN = ("up", "draining", "log_level", "log_level_until", "joined_at", "
 """What others say of a node."""
 
 
-def says_the_same(node: Node, known: Node) -> bool:
+def says_the_same(node: Node, known: Node, level: int) -> bool:
     """Whether the cluster knows what a node says about itself."""
     agreed = {name: getattr(known, name) for name in _NOT_ITS_OWN}
     if known.joining:
         return False
-    return msgspec.structs.replace(node, **agreed) == known
+    reported = as_admitted(known, node) if level >= 4 else node
+    return msgspec.structs.replace(reported, **agreed) == known

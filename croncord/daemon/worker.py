@@ -258,7 +258,7 @@ class Worker:
                     joined_at=now,
                     changed_at=now,
                 )
-                if not says_the_same(node, known):
+                if not says_the_same(node, known, self._attachment.state.level):
                     try:
                         by = f"node:{settings.name}"
                         await self._attachment.propose(PutNode(at=now, by=by, node=node))

@@ -360,6 +360,20 @@ class Node(Value, frozen=True, kw_only=True):
     """Let in, and not heard of as a member yet: it gets no work."""
     disk: str = ""
     """Names the disk that it keeps its journal on; a wiped machine has another one."""
+    runs_jobs: Annotated[bool, since(4)] = True
+    only_for: Annotated[tuple[Label, ...], since(4)] = ()
+    """If not empty, the node runs only jobs that have one of these tags."""
+    has_assigned_labels: Annotated[bool, since(4)] = False
+    """Whether `labels` came from the join token."""
+    requested_labels: Annotated[dict[Label, Label] | None, since(4)] = None
+    """Other labels that a worker has reported. They take effect when an admin accepts them."""
+    ephemeral_seconds: Annotated[int, since(4)] = 0
+    """If not 0, the worker deregisters when it shuts down or has been down for this long."""
+    join_token: Annotated[str, since(4)] = ""
+    """Id of the join token that admitted it."""
+    instance: Annotated[str, since(4)] = ""
+    """The process that may start its runs; see `croncord.node.instance`."""
+    instance_at: Annotated[Instant | None, since(4)] = None
     joined_at: datetime
     changed_at: datetime
 
@@ -381,6 +395,15 @@ class JoinToken(Value, frozen=True, kw_only=True):
     role: Annotated[NodeRole, since(2, "worker")] = "auto"
     uses_left: int = 1
     uses: tuple[JoinUse, ...] = ()
+    """The last 100."""
+    is_reusable: Annotated[bool, since(4)] = False
+    """Whether it admits any number of workers, regardless of `uses_left`."""
+    name: Annotated[str, since(4)] = ""
+    """The names that it admits; see `croncord.domain.workers.name_matches`."""
+    labels: Annotated[dict[Label, Label], since(4)] = {}
+    """Like the next two fields, it is copied to the nodes that the token admits."""
+    only_for: Annotated[tuple[Label, ...], since(4)] = ()
+    ephemeral_seconds: Annotated[int, since(4)] = 0
     expires_at: Instant
     created_at: Instant
     created_by: str = ""
@@ -392,6 +415,10 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     name: Name
     at: datetime
     by: str = ""
+    revocations: Annotated[dict[str, bytes], since(4)] = {}
+    """Of a worker: `WorkerKey.revocation` by key id."""
+    has_deregistered: Annotated[bool, since(4)] = False
+    """Whether it was an ephemeral worker that left without an admin's action, and may join again."""
 
 
 def join_names(names: Iterable[str]) -> str:

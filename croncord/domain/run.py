@@ -248,6 +248,8 @@ class Run(Value, frozen=True, kw_only=True):
     assigned_by: str = ""
     assigned_term: int = 0
     claimed_at: datetime | None = None
+    claimed_by: Annotated[str, since(4)] = ""
+    """The `Node.instance` that claimed the attempt. Set only when another process has replaced it."""
     started_at: datetime | None = None
     finished_at: datetime | None = None
     ended_by: str = ""

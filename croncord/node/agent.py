@@ -5,6 +5,7 @@ It watches its own copy of the agreed state and nothing else. What it does with 
     pending, assigned here     claim it, many in one proposal
     running, not in hand       judge it by its note, see `croncord.node.agent_journal`; one that was
                                claimed for this node together with its assignment has none
+    claimed by another process report it as lost: that process may have started it
     running, in hand           see it through; end it when its end is asked for
     in hand, declared lost     say that it runs here, so that it counts as running again
     in hand, no longer ours    end it
@@ -67,13 +68,16 @@ class Agent:
         pressure: Callable[[], str] = str,
         vault: Vault | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
+        instance: str = "",
     ) -> None:
         """Take what it works with.
 
         `offset` tells how many milliseconds this node's clock is ahead of the leader's, `pressure`
         what the machine is too short of to take new runs, `ended_run` a row of the ledger.
+        `instance` identifies this process; see `croncord.node.instance`.
         """
         self._name = name
+        self._instance = instance
         self._replica = replica
         self._runner = runner
         self._clock = clock
@@ -218,6 +222,11 @@ class Agent:
             else:
                 return
 
+    def _has_identity(self) -> bool:
+        """Whether this process, and no other with the same name, may start the node's runs."""
+        me = self._replica.state.nodes.get(self._name)
+        return me is None or me.instance in ("", self._instance)
+
     def _mine(self) -> dict[LogKey, Run]:
         runs = self._replica.state.runs_of_node(self._name)
         return {LogKey(run.id, run.attempt): run for run in runs}
@@ -232,13 +241,23 @@ class Agent:
             if run.state is RunState.PENDING:
                 pending[key] = run
             elif key not in self._tasks and key not in self._reported:
-                if self._is_caught_up:
-                    self._start_task(key, self._resume_attempt(key))
+                if self._is_caught_up and self._has_identity():
+                    self._start_task(key, self._resume_attempt(key, run.claimed_by))
             elif run.kill is not None and key in self._launched:
                 is_reported = run.kill.signalled_at is not None
                 self._end(key, run.kill.grace_seconds, report=not is_reported)
+        lost = self._review_unassigned(self._launched - mine.keys())
+        if not self._has_identity():
+            return
+        if lost:  # until they count again, anything could start beside them
+            self._reconnect(lost)
+        else:
+            self._claim_due(pending)
+
+    def _review_unassigned(self, keys: set[LogKey]) -> list[LogKey]:
+        """Kill the unwanted ones of these attempts; return those that are lost and still run."""
         lost: list[LogKey] = []
-        for key in self._launched - mine.keys():
+        for key in keys:
             if self._is_lost_and_runs(key):
                 lost.append(key)
             elif self._is_unwanted(key):
@@ -246,10 +265,7 @@ class Agent:
                 kill = None if row is None else row.kill
                 grace_seconds = SUPERSEDED_GRACE_SECONDS if kill is None else kill.grace_seconds
                 self._end(key, grace_seconds, report=False)
-        if lost:  # until they count again, anything could start beside them
-            self._reconnect(lost)
-        else:
-            self._claim_due(pending)
+        return lost
 
     def _is_held(self, run: Run) -> bool:
         """Whether a run that was taken for lost is back, and this one may not start beside it."""
@@ -390,7 +406,7 @@ class Agent:
             result = self._lost(key, detail)
         self._results.submit(result)
 
-    async def _resume_attempt(self, key: LogKey) -> RunResult:
+    async def _resume_attempt(self, key: LogKey, claimed_by: str) -> RunResult:
         """Take up an attempt that the state gives to this node and that nobody here knows of."""
         note = self._journal.note(key)
         if note is Note.STARTING and not self._is_surely_unstarted(key):
@@ -399,6 +415,12 @@ class Agent:
             return self._lost(
                 key,
                 "cannot determine whether the script ran: the host rebooted or the node lost its record of started runs",
+            )
+        if claimed_by not in ("", self._instance):
+            return self._lost(
+                key,
+                "cannot determine whether the script ran: the run was accepted before a reboot, "
+                "or by a copy of this node",
             )
         return await self._starter.start(key) or await self._follow(key)
 

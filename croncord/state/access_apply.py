@@ -18,6 +18,7 @@ from croncord.state.access_commands import (
     RotateToken,
     UseLink,
 )
+from croncord.state.nodes_apply import drop_join_tokens_of
 from croncord.state.state import ClusterState, Outcome, refuse
 
 ENDED_KEPT = 1000
@@ -36,6 +37,7 @@ def revoke_token(state: ClusterState, command: RevokeToken) -> Outcome:
         return refuse("not_found", "no such token")
     if state.level >= 2 and all(other.name != token.name for other in state.tokens.values()):
         state.views.pop(f"token:{token.name}", None)  # not for the next one of that name
+    drop_join_tokens_of(state, f"token:{token.name}")
     return Outcome(token)
 
 
@@ -64,8 +66,14 @@ def put_user(state: ClusterState, command: PutUser) -> Outcome:
         return refuse(
             "not_found", "the user no longer exists", before="the user was removed meanwhile"
         )
-    state.users[command.user.name] = command.user
-    return Outcome(command.user)
+    return _put_user(state, command.user)
+
+
+def _put_user(state: ClusterState, user: User) -> Outcome:
+    state.users[user.name] = user
+    if user.role != "admin":
+        drop_join_tokens_of(state, f"user:{user.name}")
+    return Outcome(user)
 
 
 def admit_user(state: ClusterState, command: AdmitUser) -> Outcome:
@@ -86,9 +94,7 @@ def admit_user(state: ClusterState, command: AdmitUser) -> Outcome:
             created_at=command.at,
             account=command.account,
         )
-    user = msgspec.structs.replace(user, role=command.role, grants=command.grants)
-    state.users[user.name] = user
-    return Outcome(user)
+    return _put_user(state, msgspec.structs.replace(user, role=command.role, grants=command.grants))
 
 
 def change_password(state: ClusterState, command: ChangePassword) -> Outcome:
@@ -116,6 +122,7 @@ def remove_user(state: ClusterState, command: RemoveUser) -> Outcome:
     if user is None:
         return refuse("not_found", "no such user")
     state.views.pop(f"user:{command.name}", None)  # not for the next one of that name
+    drop_join_tokens_of(state, f"user:{command.name}")
     return Outcome(user)
 
 

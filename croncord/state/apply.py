@@ -37,6 +37,8 @@ from croncord.state import (
     trial_commands,
     trials_apply,
     views_apply,
+    worker_commands,
+    workers_apply,
 )
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -78,6 +80,14 @@ HANDLERS: MappingProxyType[type, Handler] = MappingProxyType(
         commands.RemoveNode: nodes_apply.remove_node,
         commands.PutJoinToken: nodes_apply.put_join_token,
         commands.AdmitNode: nodes_apply.admit_node,
+        commands.RevokeJoinToken: nodes_apply.revoke_join_token,
+        worker_commands.IssueWorkerKey: workers_apply.issue_worker_key,
+        worker_commands.ConfirmWorkerKey: workers_apply.confirm_worker_key,
+        worker_commands.ReportRetiredKey: workers_apply.report_retired_key,
+        worker_commands.RequireWorkerKeys: workers_apply.require_worker_keys,
+        worker_commands.AcceptLabels: workers_apply.accept_labels,
+        worker_commands.ReserveNode: workers_apply.reserve_node,
+        worker_commands.TakeIdentity: workers_apply.take_identity,
         commands.PauseCluster: settings_apply.pause_cluster,
         commands.SetLabelLimits: settings_apply.set_label_limits,
         commands.PutCalendar: calendars_apply.put_calendar,

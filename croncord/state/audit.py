@@ -20,6 +20,7 @@ from croncord.domain.preview import iso_utc
 from croncord.state import access_commands as a
 from croncord.state import commands as c
 from croncord.state import notify_commands as n
+from croncord.state import worker_commands as w
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.command import LeaderCommand
 from croncord.state.flow_commands import ContinueFlow
@@ -71,6 +72,8 @@ def audit_entry(
     if by_machine and (isinstance(command, c.FinishRuns) or type(command) not in _TELLERS):
         return None
     tell = _TELLERS.get(type(command), _unknown)
+    if outcome.value is False and isinstance(command, w.ConfirmWorkerKey | w.ReportRetiredKey):
+        return None
     told = tell(state, command, outcome)
     return AuditEntry(
         index=index,
@@ -254,14 +257,20 @@ def _public_url(_state: ClusterState, command: n.SetPublicUrl, _outcome: Outcome
     return _Told("cluster.public-url", "cluster", command.url or "none")
 
 
+def _labels(labels: dict[str, str]) -> str:
+    return ", ".join(f"{name}={value}" for name, value in sorted(labels.items()))
+
+
 def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _Told:
     node = command.node
-    labels = ", ".join(f"{name}={value}" for name, value in sorted(node.labels.items()))
+    labels = _labels(node.labels)
     detail = f"version {node.version}; {node.http or node.role}" + (f"; {labels}" if labels else "")
     return _Told("node.introduce", f"node:{node.name}", detail)
 
 
 def _remove_node(state: ClusterState, command: c.RemoveNode, _outcome: Outcome) -> _Told:
+    if command.deregisters:
+        return _Told("node.deregister", f"node:{command.name}")
     forced = reworded(state.level, "forced", before="with runs in hand")
     return _Told("node.remove", f"node:{command.name}", forced if command.force else "")
 
@@ -270,9 +279,17 @@ def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outc
     token, until = command.token, iso_utc(command.token.expires_at)
     detail = reworded(
         state.level,
-        f"allowed uses {token.uses_left}; role {token.role}; expires {until}",
+        f"allowed uses {'unlimited' if token.is_reusable else token.uses_left}; role {token.role}; "
+        f"expires {until}",
         before=f"{token.uses_left} times, as {token.role}, until {until}",
     )
+    terms = {
+        "name": token.name,
+        "labels": _labels(token.labels),
+        "only for": ", ".join(token.only_for),
+        "ephemeral": f"{token.ephemeral_seconds} s" if token.ephemeral_seconds else "",
+    }
+    detail += "".join(f"; {term} {value}" for term, value in terms.items() if value)
     return _Told("node.invite", f"join-token:{token.id}", detail)
 
 
@@ -324,6 +341,20 @@ _TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
         ),
         c.RemoveNode: _remove_node,
         c.PutJoinToken: _put_join_token,
+        c.RevokeJoinToken: lambda _s, m, _: _Told("join-token.revoke", f"join-token:{m.token_id}"),
+        w.ConfirmWorkerKey: lambda _s, m, _: _Told("node.rotate-key", f"node:{m.name}"),
+        w.ReportRetiredKey: lambda _s, m, _: _Told(
+            "node.retired-key", f"node:{m.name}", "a copy of its disk tried to connect"
+        ),
+        w.RequireWorkerKeys: lambda _s, m, _: _Told(
+            "cluster.require-node-keys", "cluster", "on" if m.is_required else "off"
+        ),
+        w.AcceptLabels: lambda _s, m, _: _Told(
+            "node.accept", f"node:{m.name}", _labels(m.labels) or "no labels"
+        ),
+        w.ReserveNode: lambda _s, m, _: _Told(
+            "node.reserve", f"node:{m.name}", f"for {', '.join(m.only_for) or 'all jobs'}"
+        ),
         c.AdmitNode: lambda _s, m, _: _Told(
             "node.admit",
             f"node:{m.name}",

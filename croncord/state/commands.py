@@ -27,6 +27,7 @@ from croncord.domain.model import (
     SavedView,
 )
 from croncord.domain.run import NO_FILES, GivenFiles, GivenSecret, LogInfo, Messages, RunFiles
+from croncord.domain.workers import WorkerKey
 from croncord.errors import FieldError, Invalid
 from croncord.state.access_commands import AccessCommand
 from croncord.state.backfill_commands import Backfill, CancelBackfill
@@ -46,6 +47,7 @@ from croncord.state.notify_commands import (
 )
 from croncord.state.ping_commands import PingCommand
 from croncord.state.trial_commands import TryJob
+from croncord.state.worker_commands import WorkerCommand
 
 COMMAND_BYTES_MAX = 4 * 1024 * 1024
 
@@ -323,12 +325,22 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
     name: Name
     force: bool = False
     """Also when it has runs in hand; they are lost, or launched elsewhere as their jobs say."""
+    deregisters: Annotated[bool, since(4)] = False
+    """Whether an ephemeral worker leaves by itself, because it shuts down or has been down too long."""
 
 
 class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
     """Store a right to join; those that expired are dropped."""
 
     token: JoinToken
+
+
+class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken"):
+    """Delete a join token. The nodes that it admitted stay."""
+
+    needs_level = 4
+
+    token_id: str
 
 
 class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
@@ -343,6 +355,8 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
     role: Annotated[NodeRole, since(2, "worker")] = "auto"
     token_id: str = ""
     request_sha256: str
+    key: Annotated[WorkerKey | None, since(4)] = None
+    """The first key of a worker."""
 
 
 class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
@@ -438,7 +452,9 @@ AnyCommand = (
     | SetLogLevel
     | RemoveNode
     | PutJoinToken
+    | RevokeJoinToken
     | AdmitNode
+    | WorkerCommand
     | PauseCluster
     | SetLabelLimits
     | PutCalendar

@@ -8,6 +8,7 @@ from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Job, JoinToken, JoinUse, Node, RemovedNode
 from croncord.domain.policy import matches
 from croncord.domain.run import Run, run_id
+from croncord.domain.workers import WorkerIdentity, as_admitted, name_matches
 from croncord.state.command import Command
 from croncord.state.commands import (
     AdmitNode,
@@ -17,15 +18,18 @@ from croncord.state.commands import (
     PutJoinToken,
     PutNode,
     RemoveNode,
+    RevokeJoinToken,
     SetLogLevel,
 )
 from croncord.state.endings import end_run
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.workers_apply import identity_of, note_exposed_secret, worker_policy
 
 REMOVED_KEPT = 1000
 """Disks that are remembered as removed."""
+USES_KEPT = 100
 
 
 def mark_nodes(state: ClusterState, command: MarkNodes) -> Outcome:
@@ -58,6 +62,10 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
             log_level=old.log_level,
             log_level_until=old.log_level_until,
         )
+        if state.level >= 4:
+            if refusal := _refuse_other_disk(state, old, node):
+                return refusal
+            node = as_admitted(old, node)
         if old.disk != node.disk:
             _ban(state, old, command)
     state.nodes[node.name] = node
@@ -68,6 +76,15 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
         wanted = [job for job in state.jobs.values() if job.spec.target.on_boot]
         rows = _run_once(state, node, command, "boot", wanted)
     return Outcome(node, rows=tuple(rows))
+
+
+def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome | None:
+    """Keep a worker from getting another node's disk banned, or its own ban lifted."""
+    if old.role != "worker" or node.role != "worker" or old.disk == node.disk:
+        return None
+    if old.disk or any(other.disk == node.disk for other in state.nodes.values()):
+        return refuse("conflict", f"{node.name} has joined with another data directory", "disk")
+    return None
 
 
 def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
@@ -137,6 +154,8 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
     node = state.nodes.get(command.name)
     if node is None:
         return refuse("not_found", f"no node named {command.name!r}")
+    if command.deregisters and not node.ephemeral_seconds:
+        return refuse("forbidden", f"{node.name} is not an ephemeral worker")
     if node.up and state.runs_of_node(command.name) and not command.force:
         return refuse(
             "conflict",
@@ -144,16 +163,30 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
             before="the node has runs in hand; drain it and wait for them, or force it",
         )
     del state.nodes[command.name]
-    _ban(state, node, command)
+    _ban(state, node, command, has_deregistered=command.deregisters)
+    state.workers.pop(node.name, None)
     return Outcome(node)
 
 
-def _ban(state: ClusterState, node: Node, command: Command) -> None:
+def _ban(
+    state: ClusterState, node: Node, command: Command, *, has_deregistered: bool = False
+) -> None:
     if not node.disk:
         return
-    state.removed[node.disk] = RemovedNode(name=node.name, at=command.at, by=command.by)
+    is_worker = node.role == "worker"
+    keys = identity_of(state, node.name).all_keys().values() if is_worker else ()
+    state.removed[node.disk] = RemovedNode(
+        name=node.name,
+        at=command.at,
+        by=command.by,
+        revocations={key.id: key.revocation for key in keys},
+        has_deregistered=has_deregistered,
+    )
     while len(state.removed) > REMOVED_KEPT:
-        del state.removed[next(iter(state.removed))]
+        # A worker with a key stays out without an entry; the disk of a member does not.
+        with_keys = (disk for disk, it in state.removed.items() if it.revocations)
+        others = (disk for disk in with_keys if disk != node.disk)
+        del state.removed[next(others, next(iter(state.removed)))]
 
 
 def put_join_token(state: ClusterState, command: PutJoinToken) -> Outcome:
@@ -163,6 +196,19 @@ def put_join_token(state: ClusterState, command: PutJoinToken) -> Outcome:
             del state.join_tokens[key]
     state.join_tokens[command.token.id] = command.token
     return Outcome(command.token)
+
+
+def revoke_join_token(state: ClusterState, command: RevokeJoinToken) -> Outcome:
+    """Delete a join token."""
+    token = state.join_tokens.pop(command.token_id, None)
+    return Outcome(token) if token else refuse("not_found", "no such join token")
+
+
+def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
+    """Delete the join tokens of a user or API token that is no longer an admin."""
+    if state.level >= 4:
+        for token in [it for it in state.join_tokens.values() if it.created_by == creator]:
+            del state.join_tokens[token.id]
 
 
 def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
@@ -182,6 +228,8 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
         if refusal := _spent(token):
             return refusal
     old = state.nodes.get(command.name)
+    if state.level >= 4 and (refusal := _refuse_admission(state, command, token, old)):
+        return refusal
     if old is not None and old.up and not old.joining:
         return refuse(
             "conflict",
@@ -192,11 +240,13 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
     if token is not None:
         use = JoinUse(name=command.name, request_sha256=command.request_sha256, at=command.at)
         state.join_tokens[token.id] = msgspec.structs.replace(
-            token, uses_left=token.uses_left - 1, uses=(*token.uses, use)
+            token,
+            uses_left=token.uses_left - (not token.is_reusable),
+            uses=(*token.uses, use)[-USES_KEPT:],
         )
     if old is not None:
-        _ban(state, old, command)
-    state.nodes[command.name] = Node(
+        _ban(state, old, command, has_deregistered=bool(old.ephemeral_seconds))
+    node = Node(
         name=command.name,
         http=command.http,
         raft=command.raft,
@@ -206,7 +256,58 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
         joined_at=command.at,
         changed_at=command.at,
     )
+    state.nodes[node.name] = _with_terms(node, token, old) if state.level >= 4 else node
+    _put_identity(state, command)
     return Outcome(role)
+
+
+def _refuse_admission(
+    state: ClusterState, command: AdmitNode, token: JoinToken | None, old: Node | None
+) -> Outcome | None:
+    if token is None:
+        if command.role == "worker" and worker_policy(state).requires_keys:
+            return refuse("forbidden", "this cluster admits workers only with a join token")
+        return None
+    if not name_matches(token.name, command.name):
+        return refuse("forbidden", f"the join token is only valid for the name {token.name}")
+    if old is None or token.name == command.name or (old.up and not old.joining):
+        return None
+    if old.join_token == token.id and (old.joining or old.ephemeral_seconds):
+        return None
+    return refuse(
+        "forbidden",
+        f"a node named {command.name!r} exists, and the join token was not created for that name",
+        "name",
+    )
+
+
+def _with_terms(node: Node, token: JoinToken | None, old: Node | None) -> Node:
+    """Return a new node with what its token prescribes. A replacement keeps the reservation."""
+    node = msgspec.structs.replace(node, only_for=old.only_for if old else ())
+    if token is None:
+        return node
+    return msgspec.structs.replace(
+        node,
+        join_token=token.id,
+        labels=token.labels,
+        has_assigned_labels=bool(token.labels),
+        only_for=token.only_for or node.only_for,
+        ephemeral_seconds=token.ephemeral_seconds,
+    )
+
+
+def _put_identity(state: ClusterState, command: AdmitNode) -> None:
+    state.workers.pop(command.name, None)
+    if command.key is None:
+        return
+    state.workers[command.name] = WorkerIdentity(
+        name=command.name,
+        current=command.key,
+        join_request=command.request_sha256,
+        had_cluster_secret=not command.token_id,
+    )
+    if not command.token_id:
+        note_exposed_secret(state, command.key.key_id)
 
 
 def _spent(token: JoinToken) -> Outcome | None:

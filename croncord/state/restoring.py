@@ -199,6 +199,7 @@ def _take_over(state: ClusterState, beginning: Beginning) -> None:
         if node.disk:
             state.removed[node.disk] = RemovedNode(name=node.name, at=beginning.at, by=BY)
     state.nodes.clear()
+    state.workers.clear()
     for node in beginning.nodes:
         state.nodes[node.name] = node
     state.cluster_id = beginning.cluster_id

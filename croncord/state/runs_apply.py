@@ -34,6 +34,7 @@ from croncord.state.inheritance import as_first_step
 from croncord.state.overlapping import blocking_run
 from croncord.state.reconnecting import as_reconnected
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.workers_apply import note_secrets
 
 _END_EVENTS = {
     RunState.SUCCEEDED: RunEvent.SUCCEED,
@@ -110,6 +111,7 @@ def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
                 rows += end_run(state, row, command)
                 continue
             state.put_run(row)
+            note_secrets(state, row)
             # A pause may have been committed between the leader's decision and this command.
             if reason := stopping_pause(
                 GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused
@@ -204,6 +206,7 @@ def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:
                 detail="",
             )
         )
+        note_secrets(state, state.open_runs[run.id])
         assigned.append(run.id)
     return Outcome(tuple(assigned))
 
@@ -371,6 +374,7 @@ def _end(state: ClusterState, run: Run, at: datetime, command: Command) -> list[
         assigned_by="",
         assigned_term=0,
         claimed_at=None,
+        claimed_by="",
         started_at=None,
         finished_at=None,
         ended_by="",

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from croncord.domain.notification import CALENDAR_SEAL, CHANNEL_SEAL, HEARTBEAT_SEAL, SMTP_SEAL
+from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.state.access_commands import Reseal
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState, Outcome
@@ -38,6 +39,9 @@ def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
     for name, part in ((SMTP_SEAL, rule.smtp), (HEARTBEAT_SEAL, rule.heartbeat)):
         if part.sealed:
             yield SealedValue(name, part.sealed, part.key_id)
+    for worker in state.workers.values():
+        for key in worker.all_keys().values():
+            yield SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
 
 
 def reseal(state: ClusterState, command: Reseal) -> Outcome:
@@ -61,6 +65,14 @@ def put_sealed(state: ClusterState, value: SealedValue) -> None:
         assert calendar.source is not None  # its sealed value was found there
         source = msgspec.structs.replace(calendar.source, **fields)
         state.calendars[calendar.spec.name] = msgspec.structs.replace(calendar, source=source)
+    elif name.startswith(WORKER_KEY_SEAL):
+        worker = state.workers[name.removeprefix(WORKER_KEY_SEAL).rpartition(":")[0]]
+        keys = {
+            field: msgspec.structs.replace(key, **fields)
+            for field, key in worker.all_keys().items()
+            if seal_name(worker.name, key.id) == name
+        }
+        state.workers[worker.name] = msgspec.structs.replace(worker, **keys)
     elif name == SMTP_SEAL:
         rule = state.notify_rule
         smtp = msgspec.structs.replace(rule.smtp, **fields)

@@ -15,6 +15,7 @@ from croncord.domain.job_result import JobResult
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.domain.run import Flow, Run
+from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.interning import share_entry
 from croncord.state.state import ClusterState
 
@@ -61,6 +62,8 @@ class StateCopy(
     flows: dict[str, Flow] = {}
     request_digests: dict[str, str] = {}
     results: dict[str, JobResult] = {}
+    workers: dict[str, WorkerIdentity] = {}
+    worker_policies: dict[str, WorkerPolicy] = {}
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -19,6 +19,7 @@ from croncord.domain.credentials import Account, JobAddress, Link, Secret, Token
 from croncord.domain.locks import has_room, name_and_places
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.run import Flow, Run
+from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.recent_runs import RecentRuns
 from croncord.state.table import Table
 
@@ -81,6 +82,9 @@ class ClusterState(RecentRuns):
         self.removed: Table[RemovedNode] = Table()
         """Disks that were members once, oldest first."""
         self.join_tokens: Table[JoinToken] = Table()
+        self.workers: Table[WorkerIdentity] = Table()
+        self.worker_policies: Table[WorkerPolicy] = Table()
+        """At most one entry; see `croncord.state.workers_apply.worker_policy`."""
         self.tokens: Table[Token] = Table()
         self.addresses: Table[tuple[JobAddress, ...]] = Table()
         """Secret addresses that start a job, by its id."""

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Which earlier runs a workflow step needs: those that it follows, and the one that caused it."""
 
 from collections.abc import Callable

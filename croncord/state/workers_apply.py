@@ -1,0 +1,172 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Applies the commands about node identities, and tracks the secrets that workers receive."""
+
+from datetime import datetime, timedelta
+from typing import Final
+
+import msgspec
+
+from croncord.domain.lifecycle import RunState
+from croncord.domain.model import Node, join_names
+from croncord.domain.run import Run
+from croncord.domain.workers import WorkerIdentity, WorkerPolicy
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.upstream_runs import upstream_ids
+from croncord.state.worker_commands import (
+    AcceptLabels,
+    ConfirmWorkerKey,
+    IssueWorkerKey,
+    ReportRetiredKey,
+    RequireWorkerKeys,
+    ReserveNode,
+    TakeIdentity,
+)
+
+SETTLE_TIME: Final = timedelta(seconds=10)
+"""How long a process that took a worker's identity keeps it before the leader has heard from it."""
+_POLICY: Final = "cluster"
+
+
+def worker_policy(state: ClusterState) -> WorkerPolicy:
+    """Return the cluster's policy for worker credentials."""
+    return state.worker_policies.get(_POLICY) or WorkerPolicy()
+
+
+def workers_without_key(state: ClusterState) -> list[str]:
+    """Return the names of the workers that still authenticate with the cluster secret."""
+    return sorted(
+        node.name
+        for node in state.nodes.values()
+        if node.role == "worker" and identity_of(state, node.name).current is None
+    )
+
+
+def identity_of(state: ClusterState, name: str) -> WorkerIdentity:
+    """Return a worker's identity. One that has no entry has the cluster secret and no key."""
+    return state.workers.get(name) or WorkerIdentity(name=name, had_cluster_secret=True)
+
+
+def note_exposed_secret(state: ClusterState, key_id: str) -> None:
+    """Record that a worker knows the cluster secret with that key id."""
+    policy = msgspec.structs.replace(worker_policy(state), exposed_secret=key_id)
+    state.worker_policies[_POLICY] = policy
+
+
+def issue_worker_key(state: ClusterState, command: IssueWorkerKey) -> Outcome:
+    """Store the next key. A repeated request gets the same key, which the worker may have stored."""
+    if command.name not in state.nodes:
+        return _unknown(command.name)
+    identity = identity_of(state, command.name)
+    if command.replaces != (identity.current.id if identity.current else ""):
+        return refuse("conflict", f"the key of {command.name} has changed")
+    key = identity.pending or command.key
+    state.workers[command.name] = msgspec.structs.replace(identity, pending=key)
+    if identity.current is None:
+        note_exposed_secret(state, command.key.key_id)
+    return Outcome(key)
+
+
+def confirm_worker_key(state: ClusterState, command: ConfirmWorkerKey) -> Outcome:
+    """Make the next key the current one. The value says whether that changed anything."""
+    identity = identity_of(state, command.name)
+    if identity.current is not None and identity.current.id == command.key:
+        return Outcome(False)
+    if identity.pending is None or identity.pending.id != command.key:
+        return refuse("forbidden", f"the key is not valid for {command.name}")
+    state.workers[command.name] = msgspec.structs.replace(
+        identity, current=identity.pending, pending=None, retired=identity.current, join_request=""
+    )
+    return Outcome(True)
+
+
+def report_retired_key(state: ClusterState, command: ReportRetiredKey) -> Outcome:
+    """Forget the retired key, so that it is reported once. The value says whether it was known."""
+    identity = identity_of(state, command.name)
+    if identity.retired is None or identity.retired.id != command.key:
+        return Outcome(False)
+    state.workers[command.name] = msgspec.structs.replace(identity, retired=None)
+    return Outcome(True)
+
+
+def require_worker_keys(state: ClusterState, command: RequireWorkerKeys) -> Outcome:
+    """Change the policy, unless that would lock out a worker."""
+    if command.is_required and (names := workers_without_key(state)):
+        return refuse("conflict", f"these workers have no key yet: {join_names(names)}")
+    policy = msgspec.structs.replace(worker_policy(state), requires_keys=command.is_required)
+    state.worker_policies[_POLICY] = policy
+    return Outcome(policy)
+
+
+def accept_labels(state: ClusterState, command: AcceptLabels) -> Outcome:
+    """Replace a worker's labels with those that it requested."""
+    node = state.nodes.get(command.name)
+    if node is None:
+        return _unknown(command.name)
+    if node.requested_labels is None:
+        return refuse("conflict", f"{node.name} has not requested other labels")
+    if node.requested_labels != command.labels:
+        return refuse("conflict", f"{node.name} now requests different labels")
+    node = msgspec.structs.replace(
+        node, labels=command.labels, requested_labels=None, has_assigned_labels=False
+    )
+    state.nodes[node.name] = node
+    return Outcome(node)
+
+
+def reserve_node(state: ClusterState, command: ReserveNode) -> Outcome:
+    """Set the tags that a node is reserved for."""
+    node = state.nodes.get(command.name)
+    if node is None:
+        return _unknown(command.name)
+    node = msgspec.structs.replace(node, only_for=command.only_for)
+    state.nodes[node.name] = node
+    return Outcome(node)
+
+
+def is_held_by_other(node: Node, instance: str, now: datetime) -> bool:
+    """Whether another process has a worker's identity and appears to be alive."""
+    if node.instance in ("", instance):
+        return False
+    is_new = node.instance_at is not None and abs(now - node.instance_at) < SETTLE_TIME
+    return node.up or is_new
+
+
+def take_identity(state: ClusterState, command: TakeIdentity) -> Outcome:
+    """Hand a node's identity to a process. Attempts that are claimed stay with the previous one.
+
+    A member always gets its identity: after a restart of the whole cluster, nobody has marked it down.
+    """
+    node = state.nodes.get(command.name)
+    if node is None:
+        return _unknown(command.name)
+    if node.instance == command.instance:
+        return Outcome(node)
+    if node.role == "worker" and is_held_by_other(node, command.instance, command.at):
+        return refuse("conflict", f"another process is running as {node.name}")
+    for run in state.in_order(state.runs_of_node(node.name)):
+        if run.state is not RunState.PENDING and not run.claimed_by:
+            state.put_run(msgspec.structs.replace(run, claimed_by=node.instance))
+    node = msgspec.structs.replace(node, instance=command.instance, instance_at=command.at)
+    state.nodes[node.name] = node
+    return Outcome(node)
+
+
+def note_secrets(state: ClusterState, run: Run) -> None:
+    """Record the secrets of a run that was just assigned, if its node is a worker."""
+    node = state.nodes.get(run.node or "")
+    if state.level < 4 or node is None or node.role != "worker":
+        return
+    job = state.job_version(run.job_id, run.job_version)
+    secrets = set(job.spec.secrets if job else ())
+    secrets |= {f"parameter {it.name} of job {run.job}" for it in run.secrets}
+    for upstream in map(state.run, upstream_ids(run)):
+        if upstream is None or upstream.messages.sealed_outputs:
+            secrets.add(f"secrets in the upstream outputs of job {run.job}")
+    identity = identity_of(state, node.name)
+    if not secrets.issubset(identity.secrets):
+        names = tuple(sorted(secrets.union(identity.secrets)))
+        state.workers[node.name] = msgspec.structs.replace(identity, secrets=names)
+
+
+def _unknown(name: str) -> Outcome:
+    return refuse("not_found", f"no node named {name!r}")
