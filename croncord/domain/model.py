@@ -304,6 +304,17 @@ class SetBack(Value, frozen=True, kw_only=True):
     """Those that had run shortly before, and do not come again."""
 
 
+class JobRights(Value, frozen=True, kw_only=True):
+    """What a job is denied because of the permissions of the users who saved it."""
+
+    needs_own_user: bool = False
+    """Nodes refuse to run it as root or as the daemon's user."""
+    foreign_tags: tuple[str, ...] = ()
+    """Tags added by a user who has no grant for them. They give no secrets and no reserved nodes."""
+    suspended: tuple[str, ...] = ()
+    """Names of upstream jobs that no longer start this job or pass anything to it."""
+
+
 class Job(Value, frozen=True, kw_only=True):
     """A job as the cluster holds it: the spec plus what the cluster adds."""
 
@@ -326,6 +337,12 @@ class Job(Value, frozen=True, kw_only=True):
     """Who paused it; `cluster` when `pause_after_failures` did."""
     set_back: Annotated[SetBack | None, since(2)] = None
     """The last time that the clock was set back behind its ticks."""
+    rights: Annotated[JobRights, since(4)] = JobRights()
+
+    @property
+    def trusted_tags(self) -> tuple[str, ...]:
+        """The tags that give the job access to secrets and reserved nodes."""
+        return tuple(tag for tag in self.spec.tags if tag not in self.rights.foreign_tags)
 
     @property
     def name(self) -> str:

@@ -66,6 +66,13 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     """Refuse to create: the job may have been deleted since it was read."""
     decided_until: Annotated[Instant | None, since(3)] = None
     """Up to where the job's ticks had been decided when `next_due` was worked out."""
+    needs_own_user: Annotated[bool, since(4)] = False
+    foreign_tags: Annotated[tuple[str, ...], since(4)] = ()
+    """See `JobRights`."""
+    resumes: Annotated[tuple[str, ...], since(4)] = ()
+    """Names of upstream jobs whose suspended dependencies count again."""
+    keeps_downstream: Annotated[tuple[str, ...] | None, since(4)] = None
+    """If set, the dependencies on this job are suspended, except in the jobs with these IDs."""
 
 
 class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
@@ -81,6 +88,8 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     job_id: str
     kill: bool = False
     expect_version: int | None = None
+    suspends: Annotated[tuple[str, ...], since(4)] = ()
+    """IDs of downstream jobs whose dependencies are suspended instead of preventing the deletion."""
 
 
 class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):

@@ -159,9 +159,10 @@ class ClusterState(RecentRuns):
         found = (self.calendars.get(name) for name in job.spec.calendars)
         return [calendar for calendar in found if calendar is not None]
 
-    def jobs_after(self, name: str) -> list[Job]:
+    def jobs_after(self, name: str, *, with_suspended: bool = False) -> list[Job]:
         """Return the jobs that run after the one of that name, in the order of their ids."""
-        return [self.jobs[job_id] for job_id in sorted(self._after.get(name, ()))]
+        jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))
+        return [job for job in jobs if with_suspended or name not in job.rights.suspended]
 
     def lock_blocker(
         self,
