@@ -436,6 +436,11 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     """Of a worker: `WorkerKey.revocation` by key id."""
     has_deregistered: Annotated[bool, since(4)] = False
     """Whether it was an ephemeral worker that left without an admin's action, and may join again."""
+    secrets: Annotated[tuple[str, ...] | None, since(4)] = None
+    """See `WorkerIdentity.secrets`. None for a node that authenticated with the cluster secret."""
+    had_cluster_secret: Annotated[bool, since(4)] = False
+    """Of a worker with a key: whether it had the cluster secret before."""
+    join_token: Annotated[str, since(4)] = ""
 
 
 def join_names(names: Iterable[str]) -> str:

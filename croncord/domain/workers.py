@@ -73,6 +73,7 @@ def as_admitted(known: Node, reported: Node) -> Node:
     """
     node = msgspec.structs.replace(
         reported,
+        joining=False,
         only_for=known.only_for,
         ephemeral_seconds=known.ephemeral_seconds if reported.role == "worker" else 0,
         join_token=known.join_token,

@@ -336,6 +336,8 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
     """Also when it has runs in hand; they are lost, or launched elsewhere as their jobs say."""
     deregisters: Annotated[bool, since(4)] = False
     """Whether an ephemeral worker leaves by itself, because it shuts down or has been down too long."""
+    revokes_token: Annotated[bool, since(4)] = False
+    """Also delete the join token that admitted the node, so that it has no time to join again."""
 
 
 class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):

@@ -5,7 +5,7 @@ import msgspec
 
 from croncord.domain.gates import gates_of, stopping_pause
 from croncord.domain.lifecycle import Trigger
-from croncord.domain.model import Job, JoinToken, JoinUse, Node, RemovedNode
+from croncord.domain.model import Job, JoinToken, JoinUse, Node
 from croncord.domain.policy import matches
 from croncord.domain.run import Run, run_id
 from croncord.domain.workers import WorkerIdentity, as_admitted, name_matches
@@ -25,7 +25,12 @@ from croncord.state.endings import end_run
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
-from croncord.state.workers_apply import identity_of, note_exposed_secret, worker_policy
+from croncord.state.workers_apply import (
+    note_exposed_secret,
+    note_secrets,
+    removal_record,
+    worker_policy,
+)
 
 REMOVED_KEPT = 1000
 """Disks that are remembered as removed."""
@@ -68,6 +73,8 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
             node = as_admitted(old, node)
         if old.disk != node.disk:
             _ban(state, old, command)
+        if old.role == "worker" and node.role != "worker":
+            state.workers.pop(node.name, None)
     state.nodes[node.name] = node
     rows: list[Run] = []
     if old is None or old.joining:
@@ -165,6 +172,8 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
     del state.nodes[command.name]
     _ban(state, node, command, has_deregistered=command.deregisters)
     state.workers.pop(node.name, None)
+    if command.revokes_token:
+        state.join_tokens.pop(node.join_token, None)
     return Outcome(node)
 
 
@@ -173,15 +182,8 @@ def _ban(
 ) -> None:
     if not node.disk:
         return
-    is_worker = node.role == "worker"
-    keys = identity_of(state, node.name).all_keys().values() if is_worker else ()
-    state.removed[node.disk] = RemovedNode(
-        name=node.name,
-        at=command.at,
-        by=command.by,
-        revocations={key.id: key.revocation for key in keys},
-        has_deregistered=has_deregistered,
-    )
+    record = removal_record(state, node, command.at, command.by)
+    state.removed[node.disk] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
     while len(state.removed) > REMOVED_KEPT:
         # A worker with a key stays out without an entry; the disk of a member does not.
         with_keys = (disk for disk, it in state.removed.items() if it.revocations)
@@ -258,6 +260,8 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
     )
     state.nodes[node.name] = _with_terms(node, token, old) if state.level >= 4 else node
     _put_identity(state, command)
+    for run in state.runs_of_node(node.name):  # the previous node of that name left them
+        note_secrets(state, run)
     return Outcome(role)
 
 

@@ -14,6 +14,7 @@ import msgspec
 from croncord.domain.credentials import Link, Secret, Token, User
 from croncord.domain.model import Calendar, Job, JoinToken, Node
 from croncord.domain.run import Run
+from croncord.domain.workers import WorkerKey, WorkerPolicy
 from croncord.state.state import Outcome, Refusal
 
 _PLAIN: Final = "plain"
@@ -28,6 +29,8 @@ _KINDS: Final = MappingProxyType(
         "Secret": Secret,
         "Token": Token,
         "User": User,
+        "WorkerKey": WorkerKey,
+        "WorkerPolicy": WorkerPolicy,
         "tuple": tuple[str, ...],
         _PLAIN: bool | int | str | dict[str, int] | None,
     }

@@ -13,7 +13,7 @@ from typing import Protocol
 import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.model import Instant, Job, Node, RemovedNode, script_sha256
+from croncord.domain.model import Instant, Job, Node, script_sha256
 from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import FILES_FROM, Run
@@ -23,6 +23,7 @@ from croncord.state.command import Command
 from croncord.state.endings import not_launched
 from croncord.state.recent_runs import RECENT_KEPT
 from croncord.state.state import ClusterState
+from croncord.state.workers_apply import removal_record
 
 BY = "restore"
 FENCE_STEP = 2**32
@@ -197,7 +198,7 @@ def _take_over(state: ClusterState, beginning: Beginning) -> None:
     """Give the cluster its new identity and members; the old disks are out for good."""
     for node in state.nodes.values():
         if node.disk:
-            state.removed[node.disk] = RemovedNode(name=node.name, at=beginning.at, by=BY)
+            state.removed[node.disk] = removal_record(state, node, beginning.at, BY)
     state.nodes.clear()
     state.workers.clear()
     for node in beginning.nodes:

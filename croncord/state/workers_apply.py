@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.lifecycle import RunState
-from croncord.domain.model import Node, join_names
+from croncord.domain.model import Node, RemovedNode, join_names
 from croncord.domain.run import Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -44,6 +44,21 @@ def workers_without_key(state: ClusterState) -> list[str]:
 def identity_of(state: ClusterState, name: str) -> WorkerIdentity:
     """Return a worker's identity. One that has no entry has the cluster secret and no key."""
     return state.workers.get(name) or WorkerIdentity(name=name, had_cluster_secret=True)
+
+
+def removal_record(state: ClusterState, node: Node, at: datetime, by: str) -> RemovedNode:
+    """Return what the cluster remembers about a node after its removal."""
+    record = RemovedNode(name=node.name, at=at, by=by, join_token=node.join_token)
+    if node.role != "worker":
+        return record
+    identity = identity_of(state, node.name)
+    has_key = identity.current is not None
+    return msgspec.structs.replace(
+        record,
+        revocations={key.id: key.revocation for key in identity.all_keys().values()},
+        secrets=identity.secrets if has_key else None,
+        had_cluster_secret=has_key and identity.had_cluster_secret,
+    )
 
 
 def note_exposed_secret(state: ClusterState, key_id: str) -> None:
@@ -156,7 +171,7 @@ def note_secrets(state: ClusterState, run: Run) -> None:
     node = state.nodes.get(run.node or "")
     if state.level < 4 or node is None or node.role != "worker":
         return
-    job = state.job_version(run.job_id, run.job_version)
+    job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     secrets = set(job.spec.secrets if job else ())
     secrets |= {f"parameter {it.name} of job {run.job}" for it in run.secrets}
     for upstream in map(state.run, upstream_ids(run)):
