@@ -32,6 +32,12 @@ def wrong_url(url: str) -> str:
     return "must not contain a fragment (#...)" if parts.fragment else ""
 
 
+def mail_address_error(address: str) -> str:
+    """Return why an email address cannot be written into a header; empty if it can."""
+    is_encoded_word = "?=" in address.partition("=?")[2]
+    return "must not contain an encoded word (=?...?=)" if is_encoded_word else ""
+
+
 def shown_url(url: str) -> str:
     """Return the part of an address that is no secret: not its path, query, user or password."""
     parts = urlsplit(url)

@@ -10,15 +10,19 @@ import smtplib
 import ssl
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from email.header import Header
 from email.message import EmailMessage
+from email.policy import default
 from email.utils import format_datetime
 from typing import Final
 
 import idna
 
+from croncord.ansi import readable
 from croncord.domain.notification import Delivery, Smtp
 from croncord.domain.notification_text import headline, link_to, text
 from croncord.notify.webhook import DeliveryError, Receipt
+from croncord.outgoing import mail_address_error
 
 STEP_SECONDS: Final = 15.0
 TOTAL_SECONDS: Final = 60.0
@@ -87,8 +91,11 @@ def compose(
 ) -> EmailMessage:
     """Return the mail of a delivery. The same delivery has the same Message-ID when it is repeated."""
     notice = delivery.notice
-    message = EmailMessage()
-    message["Subject"] = f"CronCord: {headline(notice)}"[:200]
+    for address in (sender, *to):
+        if problem := mail_address_error(address):
+            raise DeliveryError(f"the email address {address} {problem}", reached=False)
+    message = EmailMessage(default.clone(refold_source="none"))
+    _set_subject(message, readable(f"CronCord: {headline(notice)}")[:200])
     message["From"] = _on_the_wire(sender)
     message["To"] = ", ".join(map(_on_the_wire, to))
     message["Date"] = format_datetime(notice.at)
@@ -97,6 +104,17 @@ def compose(
     message["X-CronCord-Event"] = notice.kind
     message.set_content(text(notice, link_to(url, notice)) + "\n")
     return message
+
+
+def _set_subject(message: EmailMessage, subject: str) -> None:
+    """Store the subject already encoded and folded.
+
+    The library decodes `=?...?=` in an assigned value, so a job's name could contain a line break,
+    and some Python versions then write a new header.
+    """
+    charset = "us-ascii" if subject.isascii() and "=?" not in subject else "utf-8"
+    encoded = Header(subject, charset, header_name="Subject").encode(maxlinelen=76)
+    message.set_raw("Subject", encoded)
 
 
 _Refusals = Mapping[str, tuple[int, bytes]]

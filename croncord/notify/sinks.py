@@ -4,6 +4,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from types import MappingProxyType
 from typing import Final
+from urllib.parse import urlsplit
 
 from croncord.domain.channel_kinds import KINDS
 from croncord.domain.notification import (
@@ -23,6 +24,7 @@ from croncord.notify.command import run_command
 from croncord.notify.mail import Mailer, compose
 from croncord.notify.webhook import DeliveryError, Receipt
 from croncord.ports import Vault
+from croncord.security_policy import SecurityPolicy
 from croncord.state.state import ClusterState
 
 SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Told], Awaitable[Receipt]]]] = (
@@ -46,7 +48,15 @@ SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Told], Awaitable[Receipt
 class Senders:
     """The ways out of one node."""
 
-    def __init__(self, *, node: str, vault: Vault, commands: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        *,
+        node: str,
+        vault: Vault,
+        commands: Mapping[str, str],
+        policy: SecurityPolicy | None = None,
+    ) -> None:
+        self._policy = policy or SecurityPolicy()
         self._node = node
         self._vault = vault
         self._commands = commands
@@ -64,15 +74,14 @@ class Senders:
             case "email":
                 return await self._mail(state, channel, delivery)
         secret = json.loads(self._open(f"{CHANNEL_SEAL}{channel.name}", channel.sealed))
-        address = Address(
-            secret["url"] or KINDS[channel.kind].url, key=secret["key"], chat=channel.chat
-        )
+        url = self._allowed(secret["url"] or KINDS[channel.kind].url)
+        address = Address(url, key=secret["key"], chat=channel.chat)
         link = link_to(state.notify_rule.reached_at, delivery.notice)
         told = Told(delivery.id, delivery.notice, link, state.cluster_id)
         return await SERVICES[channel.kind](address, told)
 
     async def _post(self, state: ClusterState, channel: Channel, delivery: Delivery) -> Receipt:
-        address = self._open(f"{CHANNEL_SEAL}{channel.name}", channel.sealed)
+        address = self._allowed(self._open(f"{CHANNEL_SEAL}{channel.name}", channel.sealed))
         body = _payload(state, delivery)
         if channel.body:
             link = link_to(state.notify_rule.reached_at, delivery.notice)
@@ -84,6 +93,7 @@ class Senders:
         smtp = state.notify_rule.smtp
         if not smtp.host:
             raise DeliveryError("no SMTP server is set in the notification settings", reached=False)
+        self._check_host(smtp.host)
         left = delivery.left
         receivers = [to for to in channel.to if not left or to in left]
         if not receivers:
@@ -98,11 +108,20 @@ class Senders:
 
     async def beat(self, state: ClusterState) -> None:
         """Call the heartbeat's address. Raises DeliveryError."""
-        await webhook.call(self._open(HEARTBEAT_SEAL, state.notify_rule.heartbeat.sealed))
+        url = self._open(HEARTBEAT_SEAL, state.notify_rule.heartbeat.sealed)
+        await webhook.call(self._allowed(url))
 
     def close(self) -> None:
         """Let go of everything."""
         self._mailer.close()
+
+    def _allowed(self, url: str) -> str:
+        self._check_host(urlsplit(url).hostname or "")
+        return url
+
+    def _check_host(self, host: str) -> None:
+        if problem := self._policy.host_error(host):
+            raise DeliveryError(problem, reached=False)
 
     def _open(self, name: str, sealed: bytes) -> str:
         try:
