@@ -50,6 +50,7 @@ class Gates(NamedTuple):
     """`queue` waits where the policy would skip; `always_queue` also never replaces or is replaced."""
     locks: Literal["one_waits", "wait"] = "wait"
     approval: Literal["required", "optional", "refused", "ignored"] = "required"
+    """`optional` depends on the workflow run; see `croncord.state.approval_rules`."""
     deadline: bool = True
     skip_alert: Literal["each", "step", "persistent"] = "each"
     """Which skipped runs are reported; see `croncord.domain.alert_rules`."""
@@ -152,13 +153,6 @@ def outside_dates(job: Job, at: datetime) -> str:
     if job.spec.end_at is not None and at >= job.spec.end_at:
         return "the job's end date (end_at) has passed"
     return ""
-
-
-def needs_approval(gates: Gates, job: Job) -> bool:
-    """Whether the job's `approver` applies to a run with these rules."""
-    if gates.approval == "optional":
-        return job.spec.approve_in_workflow
-    return gates.approval != "ignored"
 
 
 def queues(run: Run) -> bool:

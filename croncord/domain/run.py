@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from croncord.domain.approval import Request
 from croncord.domain.level import since
 from croncord.domain.lifecycle import (
     OPEN_STATES,
@@ -170,8 +171,8 @@ class Inherited(Value, frozen=True, kw_only=True):
     in one workflow run. A rerun of any step on that path leads to a run in the same lane."""
     backfill: str = ""
     """The backfill that started the workflow run, as `backfill_key` names it."""
-    started_by: str = ""
-    """The user who started the workflow run, and therefore cannot approve its steps."""
+    request: Request | None = None
+    """None if only the cluster itself caused the workflow run, for example by a schedule."""
 
     @property
     def is_backfill(self) -> bool:

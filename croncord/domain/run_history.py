@@ -325,6 +325,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         ),
         Reason.EXPIRED: _plain("it was not approved in time"),
         Reason.REFUSED: _plain("its approval request was rejected"),
+        Reason.PERMISSION_REVOKED: _plain("its requester was no longer allowed to run the job"),
         Reason.DELETED: _plain("the job was deleted"),
         Reason.RESTORED: _plain(
             "the cluster was restored from a backup, and a restore does not start runs from the past"

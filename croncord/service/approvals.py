@@ -2,12 +2,13 @@
 
 from croncord.domain.credentials import Scope
 from croncord.domain.run import Run
-from croncord.errors import Conflict
+from croncord.errors import Conflict, Forbidden
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, run_json
+from croncord.state.approval_rules import is_own_request
 from croncord.state.commands import DecideApproval
 
 
@@ -33,7 +34,11 @@ class ApprovalService:
         run = self._state_client.state.open_runs.get(run_id)
         if run is None or run.approval is None or not run.awaits_approval:
             return False
-        return caller.name != run.approval.asked_by and caller.may_job(_act(run), self._tags(run))
+        return (
+            caller.may_job("approve", self._tags(run))
+            and (caller.has_admin_role or not self._needs_admin(run))
+            and not is_own_request(self._state_client.state, run, caller.name)
+        )
 
     async def approve(self, caller: Caller, run_id: str) -> Json:
         """Let a run start that somebody else asked for. Twice is once."""
@@ -46,13 +51,20 @@ class ApprovalService:
     async def _decide(
         self, caller: Caller, run_id: str, *, is_approved: bool, note: str = ""
     ) -> Json:
-        run = self._runs.row(await self._state_client.read(), caller, run_id, "run")
+        # The scope `run` can cancel a run, so it can also reject one.
+        act: Scope = "approve" if is_approved or not caller.may_some_job("run") else "run"
+        run = self._runs.row(await self._state_client.read(), caller, run_id, act)
         if run.approval is None:
             raise Conflict(
                 "this run does not require approval",
                 hint="Runs require approval only if the job sets `approver`.",
             )
-        caller.require_job(_act(run), self._tags(run))
+        caller.require_job(act, self._tags(run))
+        if self._needs_admin(run) and not caller.has_admin_role:
+            raise Forbidden(
+                f"only an admin can approve or reject this run; {caller.name} is not an admin",
+                hint="Ask an admin. To withdraw the request, cancel the run.",
+            )
         decided: Run = await self._state_client.propose(
             lambda at: DecideApproval(
                 at=at, by=caller.name, run_id=run.id, is_approved=is_approved, note=note
@@ -64,7 +76,7 @@ class ApprovalService:
         job = self._state_client.state.jobs.get(run.job_id)
         return job.spec.tags if job else ()
 
-
-def _act(run: Run) -> Scope:
-    """Return what somebody must be allowed to do to the job whose word is to count."""
-    return "admin" if run.approval is not None and run.approval.role == "admin" else "run"
+    def _needs_admin(self, run: Run) -> bool:
+        """Whether the job required an admin's approval at the time of the request, or does now."""
+        job = self._state_client.state.jobs.get(run.job_id)
+        return "admin" in (run.approval and run.approval.role, job and job.spec.approver)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.validation import composed
 from croncord.errors import Forbidden
+from croncord.service.approval_guards import is_reserved_for_admins
 from croncord.service.caller import Caller
 from croncord.service.job_saving import delete_job, save_job
 from croncord.service.lookup import find_job
@@ -103,7 +104,9 @@ class JobDraft:
             job = None if name in self._copied else self._state_client.state.job_named(name)
             self._copied.add(name)
             if job is not None and job.id not in self.state.jobs:
-                spec = replace(job.spec, script="")  # a table hashes its entries
+                # A table hashes its entries, and only `require_change` reads the old script.
+                is_needed = is_reserved_for_admins(self._editor, job)
+                spec = job.spec if is_needed else replace(job.spec, script="")
                 self.state.put_job(replace(job, spec=spec, next_due=None, decided_until=None))
                 todo += [entry.job for entry in spec.after]
 

@@ -182,7 +182,6 @@ class RerunService:
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
             inherited = _inherited(agreed, run, values, generation)
             inherited = _with_files(inherited, given, has_uploads=has_uploads)
-            inherited = msgspec.structs.replace(inherited, started_by=caller.name)
             is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in agreed.keys
             if not is_known and run.id in outdated_runs(rows):
                 raise Conflict(
@@ -236,11 +235,12 @@ def _node_is_gone(run: Run) -> Conflict:
 
 def _inherited(agreed: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
     """Return what a repetition passes on: what the earlier run did, with the values that changed."""
-    before = run.inherited
+    before = msgspec.structs.replace(run.inherited, request=None)
     known = run.environment
     if before == NOTHING_INHERITED and not run.upstream and run.job_id in agreed.jobs:
-        # It ran below feature level 4, or before the job had downstream jobs.
-        known = agreed.jobs[run.job_id].spec.usual_values()
+        # It may have run below feature level 4, or before the job had downstream jobs.
+        job = agreed.job_version(run.job_id, run.job_version) or agreed.jobs[run.job_id]
+        known = job.spec.usual_values()
     changed = {
         name: value for name, value in values.environment.items() if known.get(name) != value
     }

@@ -18,6 +18,7 @@ from croncord.state.access_commands import (
     RotateToken,
     UseLink,
 )
+from croncord.state.accounts import owners_of
 from croncord.state.nodes_apply import drop_join_tokens_of
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -26,8 +27,11 @@ ENDED_KEPT = 1000
 
 def put_token(state: ClusterState, command: PutToken) -> Outcome:
     """Store a token."""
-    state.tokens[command.token.id] = command.token
-    return Outcome(command.token)
+    token = command.token
+    if state.level >= 4 and token.created_by:
+        token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
+    state.tokens[token.id] = token
+    return Outcome(token)
 
 
 def revoke_token(state: ClusterState, command: RevokeToken) -> Outcome:
@@ -46,6 +50,9 @@ def rotate_token(state: ClusterState, command: RotateToken) -> Outcome:
     token = state.tokens.get(command.token_id)
     if token is None:
         return refuse("not_found", "no such token")
+    if state.level >= 4:
+        owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, command.by)}
+        token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
     token = msgspec.structs.replace(
         token, sha256=command.sha256, prefix=command.prefix, rotated_at=command.at
     )

@@ -1,10 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The command that approves or rejects a run. `croncord.domain.gates` says which runs need approval."""
+"""The command that approves or rejects a run. `croncord.state.approval_rules` says which runs need approval."""
 
 import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.run import Run
+from croncord.state.approval_rules import as_approved, is_own_request
 from croncord.state.commands import DecideApproval
 from croncord.state.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -35,26 +36,44 @@ def decide_approval(state: ClusterState, command: DecideApproval) -> Outcome:
             "the approval request has expired; start the run again",
             before="the run has waited too long: start it again",
         )
-    if command.is_approved and command.by == run.approval.asked_by:
-        return refuse(
-            "forbidden",
-            "you cannot approve a run that you started; ask another user",
-            before="who started a run cannot approve it: somebody else has to",
-        )
+    is_own = state.level >= 4 and is_own_request(state, run, command.by)
+    if command.is_approved and (is_own or command.by == run.approval.asked_by):
+        return _refuse_own(command.by, run.approval.asked_by)
     together = [
         each
         for each in state.runs_of_job(run.job_id)
         if each.awaits_approval
         and (each.flow_id, each.decided_at, each.by) == (run.flow_id, run.decided_at, run.by)
+        and (state.level < 4 or _inputs(each) == _inputs(run))
     ]
     rows: list[Run] = []
     for each in state.in_order(together):
         if command.is_approved:
             approval = msgspec.structs.replace(run.approval, by=command.by, at=command.at)
             due_at = max(command.at, each.due_at) if each.is_later else command.at
-            state.put_run(msgspec.structs.replace(each, approval=approval, due_at=due_at))
+            state.put_run(
+                as_approved(state, msgspec.structs.replace(each, due_at=due_at), approval)
+            )
         else:
             row = not_launched(each, RunState.SKIPPED, Reason.REFUSED, command, command.note)
             rows += end_run(state, row, command)
     ended = (row for row in rows if row.id == run.id)
     return Outcome(next(ended, state.open_runs.get(run.id)), rows=tuple(rows))
+
+
+def _refuse_own(approver: str, requester: str) -> Outcome:
+    if approver == requester:
+        return refuse(
+            "forbidden",
+            "you cannot approve a run that you started; ask another user",
+            before="who started a run cannot approve it: somebody else has to",
+        )
+    return refuse(
+        "forbidden",
+        f"you cannot approve this run: {approver} and {requester} count as the same person, "
+        "because a token counts as its creator; ask another user",
+    )
+
+
+def _inputs(run: Run) -> tuple[object, ...]:
+    return run.environment, run.secrets, run.given

@@ -6,6 +6,7 @@ import msgspec
 from croncord.domain.gates import GATES, Source
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import Run, backfill_key, run_id
+from croncord.state.approval_rules import as_requested
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill
 from croncord.state.endings import file_runs
@@ -59,7 +60,7 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
         )
         environment = run.environment | given.get(tick, {})
         run = msgspec.structs.replace(run, environment=environment)
-        run = as_first_step(state, job, run, given.get(tick, {}), command.by)
+        run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), command.by)
         runs = for_each_node(state, job, run)
         made += len(runs)
         rows += file_runs(state, runs, command)

@@ -88,7 +88,8 @@ def decide_step(state: ClusterState, job: Job, row: Run, *, starts: bool) -> lis
     """Return the run records of a step whose upstream jobs have finished."""
     if not starts:
         return [skipped(row, Reason.DEPENDENCY_FAILED)]
-    return admit(state, job, row, row.inherited.started_by)
+    request = row.inherited.request
+    return admit(state, job, row, request.by if request else "")
 
 
 def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") -> list[str]:

@@ -7,18 +7,17 @@ validates the values before it starts the script.
 """
 
 import hashlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from croncord.domain.approval import Request
 from croncord.domain.model import Job
 from croncord.domain.run import Inherited, Run, backfill_key
 from croncord.state.state import ClusterState
 
 
-def as_first_step(
-    state: ClusterState, job: Job, run: Run, values: Mapping[str, str], started_by: str = ""
-) -> Run:
+def as_first_step(state: ClusterState, job: Job, run: Run, values: Mapping[str, str]) -> Run:
     """Return a run that begins a workflow run, with what its downstream steps inherit."""
     if state.level < 4 or not run.fire_dependents or not state.jobs_after(job.name):
         return run
@@ -27,7 +26,6 @@ def as_first_step(
         secrets=run.secrets,
         given=run.given,
         backfill=backfill_key(job.id, run.backfill),
-        started_by=started_by,
     )
     return msgspec.structs.replace(run, inherited=inherited)
 
@@ -63,9 +61,23 @@ def merged(branches: Iterable[Inherited]) -> Inherited:
         changed_in={name: it for name, it in changed_in.items() if it},
         secrets=tuple({it.name: it for branch in ordered for it in branch.secrets}.values()),
         given=next((it.given for it in reversed(ordered) if it.given), None),
+        request=_merged_request(ordered),
     )
     withheld = {name for branch in ordered for name in branch.withheld} - private_names(result)
     return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
+
+
+def _merged_request(ordered: Sequence[Inherited]) -> Request | None:
+    """Return the newest request with the approvals of all its branches; a rerun voids earlier ones."""
+    newest = ordered[-1].generation
+    requests = [it.request for it in ordered if it.request and it.generation == newest]
+    if not requests:
+        return None
+    return Request(
+        by=requests[-1].by,
+        owners=tuple(sorted({owner for it in requests for owner in it.owners})),
+        reviews=tuple(dict.fromkeys(review for it in requests for review in it.reviews)),
+    )
 
 
 def with_inheritance(job: Job, run: Run, inherited: Inherited) -> Run:

@@ -3,10 +3,11 @@
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.run import Kill
+from croncord.state.approval_rules import as_requested
 from croncord.state.commands import ReportKill, RequestKill
-from croncord.state.endings import end_run
+from croncord.state.endings import end_run, not_launched
 from croncord.state.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -23,6 +24,12 @@ def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
         )
     if run.kill is not None:
         return Outcome(run)
+    if state.level >= 4 and run.awaits_approval:
+        detail = "the run was canceled before it was approved"
+        row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, command, detail)
+        return Outcome(row, rows=tuple(end_run(state, row, command)))
+    if run.inherited.request is None and command.by.startswith(("user:", "token:")):
+        run = as_requested(state, run, command.by)  # the kill can start failure handlers
     job = state.job_version(run.job_id, run.job_version)
     grace_seconds = command.grace_seconds
     if grace_seconds is None:

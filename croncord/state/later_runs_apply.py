@@ -7,8 +7,10 @@ from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.run import Run
+from croncord.state.accounts import lost_permission
+from croncord.state.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.endings import end_run, file_runs, not_launched
+from croncord.state.endings import file_runs, not_launched
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import for_each_node
 from croncord.state.state import ClusterState, Outcome
@@ -25,24 +27,36 @@ def begin_later_runs(state: ClusterState, command: BeginLaterRuns) -> Outcome:
         if run is None or job is None or not run.is_later:
             continue
         begun.append(run_id)
-        approved = state.job_version(job.id, run.job_version) if run.approval else None
-        defined = approved or job  # what somebody approved stays as it was
-        fresh = _as_of_now(defined, run)
-        if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
-            row = not_launched(fresh, RunState.SKIPPED, reason, command)
-            rows += end_run(state, row, command)
-            continue
-        if state.level >= 4 and (names := _removed_parameters(state, defined, run)):
+        rows += file_runs(state, _when_due(state, job, run, command), command)
+    return Outcome(tuple(begun), rows=tuple(rows))
+
+
+def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:
+    """Return the run records, active or finished, that a delayed run becomes."""
+    must_ask = state.level >= 4 and needs_approval(job, run)
+    is_approved = run.approval is not None and not must_ask
+    approved = state.job_version(job.id, run.job_version) if is_approved else None
+    defined = approved or job  # an approved run keeps the definition that was approved
+    fresh = _as_of_now(defined, run)
+    if run.inherited.request is None:  # it was requested below feature level 4
+        fresh = as_requested(state, fresh, run.by)
+    if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
+        return [not_launched(fresh, RunState.SKIPPED, reason, command)]
+    if state.level >= 4:
+        if cause := lost_permission(state, run.by, job, since=run.decided_at, now=command.at):
+            return [
+                not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)
+            ]
+        if names := _removed_parameters(state, defined, run):
             detail = (
                 f"invalid parameters: the job no longer has {', '.join(names)}. "
                 "The job changed after the run was requested. Request the run again."
             )
-            row = not_launched(fresh, RunState.FAILED, Reason.START_FAILED, command, detail)
-            rows += end_run(state, row, command)
-            continue
-        runs = for_each_node(state, defined, fresh)
-        rows += file_runs(state, [_ended_now(each, command) for each in runs], command)
-    return Outcome(tuple(begun), rows=tuple(rows))
+            end = RunState.SKIPPED if must_ask else RunState.FAILED
+            return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
+    if must_ask:
+        fresh = ask_for_approval(state, job, fresh, run.by, command.at)
+    return [_ended_now(each, command) for each in for_each_node(state, defined, fresh)]
 
 
 def _as_of_now(job: Job, run: Run) -> Run:

@@ -23,6 +23,7 @@ from croncord.domain.notification import Watch
 from croncord.domain.notify_rules import kinds_of
 from croncord.domain.run import Run, run_id
 from croncord.state.alerts import keep_watch, tell_of_alarm
+from croncord.state.approval_rules import as_requested
 from croncord.state.command import Command
 from croncord.state.commands import ReportRun
 from croncord.state.endings import end_run
@@ -194,7 +195,7 @@ class _Tracker:
             self._job, command, run_id=run.id, nominal_time=started_at, trigger=Trigger.ELSEWHERE
         )
         return replace(
-            row,
+            as_requested(self._state, row, self._address.created_by),
             state=state,
             by=f"address:{self._address.name}",
             locks=(),
@@ -269,7 +270,7 @@ def report_run(state: ClusterState, command: ReportRun) -> Outcome:
     if state.has_row(job.id, run.id):
         return Outcome()
     row = replace(
-        run,
+        as_requested(state, run, address.created_by),
         state=RunState.SUCCEEDED if command.event == "success" else RunState.FAILED,
         by=command.by,
         locks=(),

@@ -7,6 +7,8 @@ from croncord.domain.gates import QUEUE_MAX, gates_of, outside_dates, stopping_p
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
 from croncord.domain.run import Run, run_id
+from croncord.state.accounts import find_account, has_expired
+from croncord.state.approval_rules import as_requested
 from croncord.state.commands import RequestKill, TriggerRun
 from croncord.state.endings import file_runs
 from croncord.state.flow_commands import ContinueFlow
@@ -51,7 +53,7 @@ def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
         run = as_later(run, command.run_at, command.environment)
     if refusal := _refusal(state, job, run):
         return refusal
-    run = as_first_step(state, job, run, command.environment, requested_by)
+    run = as_requested(state, as_first_step(state, job, run, command.environment), requested_by)
     runs = admit(state, job, run, requested_by)
     rows = file_runs(state, runs, command)
     if command.idempotency_key:
@@ -76,6 +78,11 @@ def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
             "conflict",
             "the job has too many runs queued for a later time; cancel some first",
             before="too many runs of the job wait for their time: take some back",
+        )
+    if state.level >= 4 and run.is_later and has_expired(find_account(state, run.by), run.due_at):
+        return refuse(
+            "conflict",
+            f"{run.by} expires before the run is due; use a token that is still valid then",
         )
     if is_queue_full(state, job):
         return refuse(
@@ -109,7 +116,7 @@ def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
         is_done = earlier.state is RunState.SUCCEEDED and not command.rerun_id
         if earlier.is_open or is_done:
             return refuse("conflict", f"the run is {earlier.state}")
-    run = _repetition(state, job, command, new_id)
+    run = as_requested(state, _repetition(state, job, command, new_id), command.by)
     if refusal := _refusal(state, job, run):
         return refusal
     rows: list[Run] = []

@@ -1,24 +1,21 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """New runs that do not come from a schedule, and the gates that they pass when they are created."""
 
-from datetime import datetime, timedelta
-from typing import Final
+from datetime import datetime
 
 import msgspec
 
-from croncord.domain.gates import QUEUE_MAX, gates_of, needs_approval, stopping_pause
+from croncord.domain.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.policy import matches
-from croncord.domain.run import Approval, Run, run_id
-from croncord.state.alerts import tell_of_approval
+from croncord.domain.run import Run, run_id
+from croncord.state.approval_rules import ask_for_approval, needs_approval
 from croncord.state.command import Command
 from croncord.state.state import ClusterState
 
 LATER_MAX = 100
 """Runs of one job that may wait for a time that somebody asked for."""
-APPROVAL_TIME: Final = timedelta(hours=24)
-"""A run that nobody has approved by then is skipped."""
 
 
 def new_run(
@@ -69,11 +66,8 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
         return [skipped(run, pause)]
     if is_queue_full(state, job):
         return [skipped(run, Reason.QUEUE_FULL)]
-    if job.spec.approver != "none" and needs_approval(gates, job):
-        until = run.decided_at + APPROVAL_TIME
-        approval = Approval(role=job.spec.approver, asked_by=requested_by, until=until)
-        run = msgspec.structs.replace(run, approval=approval, by=run.by or requested_by)
-        tell_of_approval(state, job, run, run.decided_at)
+    if needs_approval(job, run):
+        run = ask_for_approval(state, job, run, requested_by, run.decided_at)
     return [run] if run.is_later else for_each_node(state, job, run)
 
 
@@ -90,7 +84,8 @@ def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
         key=lambda node: node.name,
     )
     if not nodes:
-        return [missed(run, Reason.NO_TARGET)]
+        end = skipped if state.level >= 4 and run.awaits_approval else missed
+        return [end(run, Reason.NO_TARGET)]
     rows = []
     for index, node in enumerate(nodes):
         key = f"every_node:{run.id}"

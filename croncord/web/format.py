@@ -93,6 +93,7 @@ REASONS = MappingProxyType(
         "timeout": "timeout exceeded",
         "expired": "the approval request expired",
         "refused": "the approval request was rejected",
+        "permission_revoked": "the requester was no longer allowed to run the job",
         "deleted": "the job was deleted",
     }
 )

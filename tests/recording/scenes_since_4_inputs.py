@@ -14,7 +14,9 @@ def a_parameter_is_renamed_while_runs_are_delayed() -> Scene:
     job = cluster.job("a", parameters=(Parameter(name="OLD"),))
     values = ({"OLD": "1"}, {"OLD": ""}, {"PLAIN": "1"})
     runs = [
-        cluster.run(job, str(number), run_at=cluster.now + MINUTE, environment=environment)
+        cluster.run(
+            job, str(number), by="token:admin", run_at=cluster.now + MINUTE, environment=environment
+        )
         for number, environment in enumerate(values)
     ]
     cluster.job("a", parameters=(Parameter(name="NEW"),))

@@ -5,8 +5,10 @@ from datetime import timedelta
 import pytest
 from builders import Cluster, at, node
 
+from croncord.domain.credentials import User
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Parameter, Target
+from croncord.state.access_commands import PutUser
 from croncord.state.commands import (
     DecideApproval,
     DeleteJob,
@@ -22,7 +24,10 @@ HOUR = 3600
 
 @pytest.fixture
 def cluster():
-    return Cluster()
+    cluster = Cluster()
+    requester = User(name="ada", role="operator", password="", created_at=cluster.now)
+    cluster.do(PutUser(at=cluster.now, user=requester))
+    return cluster
 
 
 def ask(cluster, job, seconds=HOUR, **fields):

@@ -75,6 +75,7 @@ class Delayed(Trial):
     source = Source.DELAYED
 
     async def prepare(self):
+        await self.office.add_user("ada", "admin")
         self.run_id = (await self.office.run("job", at=DUE.isoformat()))["id"]
 
     async def fire(self):
@@ -106,6 +107,14 @@ class Dependency(Trial):
 
     async def fire(self):
         await self.office.start("upstream")
+        await self.office.end("upstream")
+
+
+class DependencyOfSchedule(Dependency):
+    async def fire(self):
+        await self.services.jobs.patch(ADMIN, "upstream", {"schedule": DAILY})
+        await self.wait_until(DUE)
+        await self.office.schedule()
         await self.office.end("upstream")
 
 
@@ -247,11 +256,17 @@ async def lock_held(office, kind):
 
 async def approval(office, kind):
     run = await trigger(office, kind, early={"approver": "operator"})
-    if run == "refused" or run.awaits_approval:
-        return run if run == "refused" else "required"
-    async with planned_office() as other:
-        settings = {"approver": "operator", "approve_in_workflow": True}
-        return "optional" if (await trigger(other, kind, early=settings)).awaits_approval else "no"
+    if run == "refused":
+        return run
+    if kind is not Dependency:
+        return "required" if run.awaits_approval else "no"
+    waits = [run.awaits_approval]
+    for is_always in (False, True):
+        async with planned_office() as other:
+            settings = {"approver": "operator", "approve_in_workflow": is_always}
+            step = await trigger(other, DependencyOfSchedule, early=settings)
+            waits.append(step.awaits_approval)
+    return "conditional" if waits == [True, False, True] else waits
 
 
 async def deadline(office, kind):

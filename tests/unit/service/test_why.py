@@ -305,6 +305,14 @@ async def test_a_run_that_nobody_approved(reason):
     await reason_told(cluster, reason, "approver", NOON)
 
 
+async def test_permission_revoked_names_the_requester():
+    cluster = Inquiry()
+    cluster.trigger(cluster.add_job("job", "@manual"), run_at=at(60))
+    cluster.run_until(at(60))
+    told = await reason_told(cluster, "permission_revoked", None)
+    assert "user:ada was removed" in told["summary"]
+
+
 async def test_deleted():
     cluster = Inquiry()
     job = cluster.add_job()

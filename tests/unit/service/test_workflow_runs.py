@@ -541,7 +541,7 @@ async def test_a_rerun_cancels_the_approval_request_that_it_makes_outdated(offic
     await office.services.reruns.rerun(ADMIN, run)
     await office.schedule()
     await office.end("build")
-    assert states(office, "deploy") == ["killed requested", "pending"]
+    assert states(office, "deploy") == ["skipped refused", "pending"]
 
 
 async def test_dependents_follow_a_rename_during_a_workflow_run(office):

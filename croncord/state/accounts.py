@@ -1,0 +1,70 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The users and tokens behind names such as `user:ada` and `token:deploy`."""
+
+from datetime import datetime
+
+from croncord.domain.credentials import Token, User
+from croncord.domain.model import Job
+from croncord.state.state import ClusterState
+
+_LOCAL_ADMIN = "token:admin"
+"""The nodes' local admin tokens, which are not in the replicated state."""
+
+
+def find_account(state: ClusterState, name: str) -> User | Token | None:
+    """Return the user or API token with that name."""
+    kind, _, own_name = name.partition(":")
+    if kind == "token":
+        return next((it for it in state.tokens.values() if it.name == own_name), None)
+    return state.users.get(own_name) if kind == "user" else None
+
+
+def owners_of(state: ClusterState, name: str) -> tuple[str, ...]:
+    """Return whom a name counts as. Two names with a common owner are the same person.
+
+    A token counts as the accounts that received its secret, followed back through other tokens to
+    users or the local admin token. For tokens from below feature level 4, only existing tokens can
+    be followed.
+    """
+    seen = {name}
+    token = find_account(state, name)
+    while isinstance(token, Token) and not token.owners and token.created_by not in {*seen, ""}:
+        name = token.created_by
+        seen.add(name)
+        creator = find_account(state, name)
+        token = creator if creator and creator.created_at <= token.created_at else None
+    return token.owners if isinstance(token, Token) and token.owners else (name,)
+
+
+def operator_tags(account: User | Token) -> tuple[str, ...] | None:
+    """Return the tags of the jobs that an account may run: empty for all jobs, None for none."""
+    if not account.grants:
+        return None if account.role == "viewer" else ()
+    grants = [grant for grant in account.grants if grant.role == "operator"]
+    if any(not grant.tags for grant in grants):
+        return ()
+    return tuple(sorted({tag for grant in grants for tag in grant.tags})) or None
+
+
+def lost_permission(
+    state: ClusterState, name: str, job: Job, *, since: datetime, now: datetime
+) -> str:
+    """Say why an account that could run a job at `since` no longer can; empty if it still can."""
+    if name == _LOCAL_ADMIN or not name.startswith(("user:", "token:")):
+        return ""
+    account = find_account(state, name)
+    if account is None or account.created_at > since:
+        return f"{name} was {'removed' if name.startswith('user:') else 'revoked'}"
+    if has_expired(account, now):
+        return f"{name} has expired"
+    tags = operator_tags(account)
+    if tags is None or (tags and set(tags).isdisjoint(job.spec.tags)):
+        return f"{name} is no longer an operator of the job"
+    return ""
+
+
+def has_expired(account: User | Token | None, at: datetime) -> bool:
+    """Whether the account is a token that is no longer valid at that time."""
+    return (
+        isinstance(account, Token) and account.expires_at is not None and account.expires_at <= at
+    )
