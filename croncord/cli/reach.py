@@ -28,7 +28,8 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
         type=entries,
         default=[],
         metavar="USER",
-        help="let this operator's jobs run only as this OS user; requires --tag; repeatable",
+        help="let this operator's jobs run only as this OS user, or '*' for any; root and the "
+        "daemon's user are allowed only if named here; requires --tag; repeatable",
     )
     verb.add_argument(
         "--run-on",

@@ -6,7 +6,7 @@ What a role, a grant and a scope allow is decided in one place, `croncord.servic
 
 from collections.abc import Collection, Mapping
 from datetime import datetime
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -15,6 +15,8 @@ from croncord.domain.model import Instant, Label, Name, Value, Variable
 from croncord.domain.repository_hook import RepositoryHook
 
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
+ANY_USER: Final = "*"
+"""In `run_as`: every user, including root and the daemon's user."""
 Role = Literal["viewer", "operator", "admin"]
 JobRole = Literal["viewer", "operator"]
 Scope = Literal["read", "run", "approve", "edit", "admin"]
@@ -32,7 +34,7 @@ class Grant(Value, frozen=True, kw_only=True):
     role: JobRole = "viewer"
     tags: Tags = ()
     run_as: Annotated[SystemUsers, since(2)] = ()
-    """An operator's jobs run as one of these users of the machines; empty: as any."""
+    """An operator's jobs run as one of these Unix users; empty: any but root and the daemon's user."""
     run_on: Annotated[NodeLabels, since(2)] = ()
     """An operator's jobs run on nodes with all of these labels, and name them in their target."""
 
@@ -43,7 +45,13 @@ class Grant(Value, frozen=True, kw_only=True):
     def lets_run(self, user: str, labels: Mapping[str, str]) -> bool:
         """Whether a job may run as that user on all nodes with those labels."""
         targeted = {f"{key}={value}" for key, value in labels.items()}
-        return (not self.run_as or user in self.run_as) and targeted.issuperset(self.run_on)
+        is_ordinary = not self.run_as and user not in ("", "root")
+        return (is_ordinary or self.names_user(user)) and targeted.issuperset(self.run_on)
+
+    def names_user(self, user: str) -> bool:
+        """Whether a job may run as that user even on a node where it is the daemon's user."""
+        is_unrestricted = not (self.tags or self.run_as or self.run_on)
+        return is_unrestricted or user in self.run_as or ANY_USER in self.run_as
 
     def words(self) -> str:
         """Say it in a few words."""

@@ -132,6 +132,16 @@ class Caller:
             or any(grant.lets_run(spec.user, spec.target.labels) for grant in self._editing(spec))
         )
 
+    def is_granted_user(self, spec: JobSpec) -> bool:
+        """Whether the caller may define that job even if its user is the daemon's user."""
+        return self.may_job("edit", spec.tags) and (
+            not self.grants
+            or any(
+                grant.names_user(spec.user) and grant.lets_run(spec.user, spec.target.labels)
+                for grant in self._editing(spec)
+            )
+        )
+
     def require_define(self, spec: JobSpec) -> None:
         """Raise Forbidden unless the caller may say what a job like that runs."""
         self.require_job("edit", spec.tags)
@@ -141,7 +151,8 @@ class Caller:
                 f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
                 f"{_nodes_words(spec)}; {self.name} has only these grants: {allowed}",
                 hint="Set the job's `user` and `target.labels` to values that your grants allow, "
-                "or ask an admin for access.",
+                "or ask an admin for access. Root and the daemon's user require a grant that names "
+                "them in `run_as`; a job without `user` requires `*` there.",
             )
 
     def _editing(self, spec: JobSpec) -> list[Grant]:

@@ -12,6 +12,7 @@ from croncord.domain.run import Run
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.ports import Ledger
 from croncord.service.caller import Caller
+from croncord.service.dependency_rights import suspended_by_deletion
 from croncord.service.lookup import sees, sees_job_id
 from croncord.state.dependents import circle
 from croncord.state.state import ClusterState
@@ -38,10 +39,11 @@ def job_in_reach(state: ClusterState, caller: Caller, job: Job) -> Job:
 
 
 def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old: Job) -> JobSpec:
-    """Return what the caller wants a job to be, with what they did not see of it."""
+    """Return the definition with the dependencies that the caller cannot see, unless suspended."""
     hidden = _hidden_upstream(state, caller, old)
-    left_out = tuple(entry for entry in hidden if entry not in spec.after)
-    return msgspec.structs.replace(spec, after=spec.after + left_out) if left_out else spec
+    after = (*spec.after, *(entry for entry in hidden if entry not in spec.after))
+    dropped = [entry for entry in hidden if entry.job in old.rights.suspended]
+    return msgspec.structs.replace(spec, after=tuple(it for it in after if it not in dropped))
 
 
 def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dependency, ...]:
@@ -96,7 +98,7 @@ def refused_in_reach(
         yield
     except Conflict as error:
         taken = spec is not None and state.job_named(spec.name) not in (None, old)
-        after = state.jobs_after(old.name) if old is not None else []
+        after = _blocking(state, caller, old) if old is not None else []
         if (
             type(error) is not Conflict
             or not caller.is_limited
@@ -114,6 +116,12 @@ def refused_in_reach(
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
         message = f"would create a dependency cycle: {' after '.join(names)}"
         raise Invalid([FieldError("after", message)]) from None
+
+
+def _blocking(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
+    """Return the downstream jobs that prevent the caller from deleting a job."""
+    ignored = set(suspended_by_deletion(state, caller, job.id))
+    return [it for it in state.jobs_after(job.name) if it.id not in ignored]
 
 
 def _name(caller: Caller, job: Job | None) -> str:

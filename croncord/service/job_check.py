@@ -1,6 +1,6 @@
 """A definition, looked at before it is saved: what is wrong, what is odd, what will happen."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
 from croncord.domain.model import Job, JobSpec, Value
@@ -19,6 +19,7 @@ from croncord.service.job_warnings import JobWarnings
 from croncord.service.lookup import find_job, naming_errors, plainly_named, sees
 from croncord.service.patterns import PatternChecker
 from croncord.service.placing import placement
+from croncord.service.run_variables import settable_variables
 from croncord.service.script_check import ScriptFacts, script_facts
 from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
@@ -98,6 +99,12 @@ class JobCheck:
         state = self._state_client.state
         job = state.jobs.get(job_id)
         return job is not None and job_in_reach(state, caller, job).spec.after != job.spec.after
+
+    def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
+        """Return the variables of a job that the caller may override, by this node's own copy."""
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        return settable_variables(state, caller, job.spec) if job is not None else ()
 
     async def changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
         """Check changes as if they were made one after another, without making them."""

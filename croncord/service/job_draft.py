@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from croncord.domain.credentials import ANY_USER
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.validation import composed
 from croncord.errors import Forbidden
@@ -55,7 +56,7 @@ class JobDraft:
             spec = replace(spec, secrets=(), notify=replace(spec.notify, channels=()))
         real = self._state_client.state
         names = [spec.name, composed(spec.name), *(entry.job for entry in spec.after)]
-        if old is not None and old.name != spec.name:
+        if old is not None and (old.name != spec.name or old.spec.tags != spec.tags):
             names += [job.name for job in real.jobs_after(old.name)]
         self._copy_jobs(names)
         _copy(real.calendars, self.state.calendars, spec.calendars)
@@ -63,7 +64,15 @@ class JobDraft:
         _copy(real.channels, self.state.channels, spec.notify.channels)
         job_id, version = (old.id, old.version) if old else (secrets.token_hex(8), 0)
         with self._skipped_refusals():
-            await save_job(self, self._patterns, self._editor, job_id, spec, expect_version=version)
+            await save_job(
+                self,
+                self._patterns,
+                self._editor,
+                job_id,
+                spec,
+                expect_version=version,
+                cluster=self._state_client,
+            )
 
     async def delete(self, ref: str) -> None:
         """Delete a job. Raises what deleting would raise."""
@@ -90,7 +99,10 @@ class JobDraft:
         """The caller; a read-only one as an operator of the jobs that it can see."""
         if self.is_complete:
             return self._caller
-        grants = tuple(replace(grant, role="operator") for grant in self._caller.grants)
+        grants = tuple(
+            replace(grant, role="operator", run_as=(ANY_USER,), run_on=())
+            for grant in self._caller.grants
+        )
         return replace_caller(self._caller, role="operator", grants=grants, scopes=())
 
     def _skipped_refusals(self) -> AbstractContextManager[None]:

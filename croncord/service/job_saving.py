@@ -4,15 +4,18 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any, Protocol
 
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.parameters import preset_values
 from croncord.domain.ticks import first_undecided
 from croncord.errors import Invalid
 from croncord.service.approval_guards import require_change, require_deletion
 from croncord.service.caller import Caller
+from croncord.service.dependency_rights import DependencyRights, suspended_by_deletion
 from croncord.service.hidden_jobs import refused_in_reach, with_hidden_upstream
-from croncord.service.lookup import naming_errors, plainly_named, require_definition
+from croncord.service.job_rights import require_definition
+from croncord.service.lookup import naming_errors, plainly_named
 from croncord.service.patterns import PatternChecker
+from croncord.service.state_client import StateClient
 from croncord.state.commands import AnyCommand, DeleteJob, PutJob
 from croncord.state.state import ClusterState
 
@@ -36,18 +39,22 @@ async def save_job(
     spec: JobSpec,
     *,
     expect_version: int | None,
+    cluster: StateClient,
 ) -> Job:
-    """Create (`expect_version` 0) or replace a job. Raises Forbidden, Invalid and Conflict."""
-    spec = _allowed(store.state, caller, spec, store.state.jobs.get(job_id))
+    """Create (`expect_version` 0) or replace a job. Raises Forbidden, Invalid and Conflict.
+
+    Nodes, grants and secrets are read from `cluster`, because a draft has no copy of them all.
+    """
+    _allowed(store.state, cluster, caller, spec, job_id)
     if errors := await patterns.value_errors(caller, preset_values(spec)):
         raise Invalid(errors)
-    if current := store.state.jobs.get(job_id):
-        # Its tags may have changed while the pattern checks were queued.
-        caller.require_job("edit", current.spec.tags)
+    # Tags may have changed while the pattern checks were queued.
+    spec, rights = _allowed(store.state, cluster, caller, spec, job_id)
 
     def command(at: datetime) -> PutJob:
         old = store.state.jobs.get(job_id)
         require_change(caller, old, spec)
+        dependencies = DependencyRights(store.state, cluster.state, caller)
         return PutJob(
             at=at,
             by=caller.name,
@@ -57,6 +64,10 @@ async def save_job(
             decided_until=old.decided_until if old and store.state.level >= 3 else None,
             expect_version=expect_version,
             must_exist=expect_version != 0,
+            needs_own_user=rights.needs_own_user,
+            foreign_tags=rights.foreign_tags,
+            resumes=dependencies.resumed(spec, old),
+            keeps_downstream=dependencies.kept_downstream(spec, old),
         )
 
     with refused_in_reach(store.state, caller, job_id, spec):
@@ -77,17 +88,27 @@ async def delete_job(
     with refused_in_reach(store.state, caller, job_id):
         await store.propose(
             lambda at: DeleteJob(
-                at=at, by=caller.name, job_id=job_id, kill=kill, expect_version=expect_version
+                at=at,
+                by=caller.name,
+                job_id=job_id,
+                kill=kill,
+                expect_version=expect_version,
+                suspends=suspended_by_deletion(store.state, caller, job_id),
             )
         )
 
 
-def _allowed(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> JobSpec:
-    """Return the definition as it is saved. Raises Forbidden and Invalid."""
+def _allowed(
+    state: ClusterState, cluster: StateClient, caller: Caller, spec: JobSpec, job_id: str
+) -> tuple[JobSpec, JobRights]:
+    """Return the definition as it is saved, and its rights. Raises Forbidden and Invalid."""
+    old = state.jobs.get(job_id)
     if old is not None:
+        caller.require_job("edit", old.spec.tags)
         spec = with_hidden_upstream(state, caller, spec, old)
     spec = plainly_named(spec, old)
-    require_definition(state, caller, spec, old)
+    rights = require_definition(cluster, caller, spec, old)
+    DependencyRights(state, cluster.state, caller).require(spec, old)
     if errors := list(naming_errors(spec, old)):
         raise Invalid(errors)
-    return spec
+    return spec, rights

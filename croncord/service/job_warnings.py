@@ -6,6 +6,7 @@ from itertools import islice
 from statistics import median
 
 from croncord.calendars import closed_by
+from croncord.domain.code_variables import accepts_code
 from croncord.domain.dependency_order import upstream_first
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
@@ -59,7 +60,10 @@ class JobWarnings:
         if "target" not in wrong:
             found += self._nodes(spec)
         found += misplaced_field_warnings(spec)
-        found += self._dependencies(spec)
+        found += _code_parameters(spec)
+        found += self._dependencies(spec, old)
+        if old is not None:
+            found += self._suspended(spec, old)
         if "secrets" not in wrong:
             found += self._secrets(spec, old)
         return found
@@ -127,7 +131,21 @@ class JobWarnings:
             if is_missing:
                 yield f"Secret {name!r} does not exist. Create it, or remove it from the job."
 
-    def _dependencies(self, spec: JobSpec) -> Iterator[str]:
+    def _suspended(self, spec: JobSpec, old: Job) -> Iterator[str]:
+        for name in old.rights.suspended:
+            job = self._graph.job_named(name)
+            if self._caller.is_limited and (job is None or not sees(self._caller, job)):
+                yield (
+                    "An upstream job was deleted or moved to another team, so it no longer starts "
+                    "this job. Saving this job removes that dependency."
+                )
+            elif any(entry.job == name for entry in spec.after):
+                yield (
+                    f"The dependency on {name!r} is suspended, because that job was deleted or moved "
+                    "to another team. To authorize it again, remove it, save the job and add it back."
+                )
+
+    def _dependencies(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         if spec.after and spec.schedule != _MANUAL:
             yield (
                 "This job runs both on its schedule and after its upstream jobs. Scheduled runs do "
@@ -139,7 +157,7 @@ class JobWarnings:
             job = self._graph.job_named(name)
             if job is not None and sees(self._caller, job):
                 known.append(name)
-            else:
+            elif old is None or name not in old.rights.suspended:
                 yield f"Upstream job {name!r} does not exist yet."
         is_join = spec.after_mode == "all" and len(known) > 1
         if is_join and not frozenset.intersection(*map(self._first_steps, known)):
@@ -158,3 +176,12 @@ class JobWarnings:
     def _upstream(self, name: str) -> list[str]:
         job = self._graph.job_named(name)
         return [entry.job for entry in job.spec.after] if job is not None else []
+
+
+def _code_parameters(spec: JobSpec) -> Iterator[str]:
+    for parameter in filter(accepts_code, spec.parameters):
+        yield (
+            f"The value of the parameter {parameter.name} can make the script run other code, so "
+            "only editors of the job can set it. Rename the parameter, or restrict it with choices "
+            "or a pattern."
+        )

@@ -32,17 +32,14 @@ from croncord.service.idempotency import handling_repetition
 from croncord.service.job_check import JobCheck, SyntaxCheck
 from croncord.service.job_order import SORTS, follow, is_kept, sort_key
 from croncord.service.job_saving import delete_job, save_job
-from croncord.service.lookup import (
-    find_job,
-    require_variables,
-    seen_jobs,
-)
+from croncord.service.lookup import find_job, seen_jobs
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
 from croncord.service.placing import placement
 from croncord.service.run_request import RepeatedRuns, RunRequest
 from croncord.service.run_values import run_values
+from croncord.service.run_variables import require_variables
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient, again_if_deposed
 from croncord.service.views import (
@@ -313,7 +310,7 @@ class JobService:
         request = RunRequest(environment or {}, parameters or {}, node, at, fire_dependents)
         if idempotency_key and f"{job.id}/{idempotency_key}" in agreed.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
-        require_variables(caller, job, environment or {})
+        require_variables(agreed, caller, job, environment or {}, parameters, files)
         errors = list(environment_errors(environment or {}))
         on = agreed.nodes.get(node)
         if node and on is None:
@@ -380,7 +377,13 @@ class JobService:
         self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None
     ) -> Json:
         job = await save_job(
-            self._state_client, self._patterns, caller, job_id, spec, expect_version=expect_version
+            self._state_client,
+            self._patterns,
+            caller,
+            job_id,
+            spec,
+            expect_version=expect_version,
+            cluster=self._state_client,
         )
         return self._shown(caller, job, self._state_client.state)
 

@@ -6,18 +6,17 @@ not cover is not found, just as what does not exist.
 
 import difflib
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from typing import Literal, overload
 
 import msgspec
 
 from croncord.domain.credentials import Scope, Secret
 from croncord.domain.lifecycle import Trigger
-from croncord.domain.model import Job, JobSpec, join_names
-from croncord.domain.repository_events import EVENT_VARIABLES
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.run import Run
 from croncord.domain.validation import composed, look_alike_errors
-from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
+from croncord.errors import Conflict, FieldError, NotFound
 from croncord.service.caller import Caller
 from croncord.state.state import ClusterState
 
@@ -122,49 +121,6 @@ def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collect
     """Return the open runs of these jobs; None for those of all."""
     runs = state.open_runs.values()
     return runs if job_ids is None else [run for run in runs if run.job_id in job_ids]
-
-
-def require_definition(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> None:
-    """Raise Forbidden or Invalid when the caller may not save that definition.
-
-    The job must stay within the caller's grants, and may not reach for what lies outside of them.
-    """
-    caller.require_define(spec)
-    known = old.spec.secrets if old is not None else ()
-    for name in spec.secrets:
-        secret = state.secrets.get(name)
-        if name not in known and secret is not None and not may_use_secret(caller, secret):
-            # Same text as `wrong_secret`, so that it does not reveal that the secret exists.
-            raise Invalid([FieldError("secrets", f"no secret is named {name!r}")])
-    if not caller.is_limited:
-        return
-    kept = {entry.job for entry in old.spec.after} if old is not None else set()
-    for entry in spec.after:
-        upstream = state.job_named(entry.job)
-        if (
-            entry.job not in kept
-            and entry.job != spec.name
-            and (upstream is None or not sees(caller, upstream))
-        ):
-            message = f"job {entry.job!r} does not exist, or you cannot access it"
-            raise Invalid([FieldError("after", message)])
-
-
-def require_variables(caller: Caller, job: Job, environment: Mapping[str, str]) -> None:
-    """Raise Forbidden for variables of a run that only who may edit the job may set.
-
-    A variable can be code: a shell runs `BASH_ENV`, the loader `LD_PRELOAD`. So who may only start the
-    job gives other values to what it names itself. They can also create a GitHub or GitLab webhook, so
-    they may set its variables, as a rerun does.
-    """
-    others = environment.keys() - job.spec.environment.keys() - EVENT_VARIABLES
-    others -= {parameter.name for parameter in job.spec.parameters}
-    if others and not caller.may_define(job.spec):
-        raise Forbidden(
-            f"cannot set {join_names(others)}: {caller.name} is not allowed to edit "
-            f"{job.name!r} and can set only the variables that the job already defines",
-            hint="Add the variables to the job's `environment`, with default values.",
-        )
 
 
 def may_use_secret(caller: Caller, secret: Secret) -> bool:

@@ -22,9 +22,9 @@ from croncord.service.caller import Caller
 from croncord.service.flows import run_record, workflow_runs
 from croncord.service.given_files import Files, GivenFilesService
 from croncord.service.hidden_jobs import run_in_reach
-from croncord.service.lookup import require_variables
 from croncord.service.patterns import PatternChecker
 from croncord.service.run_values import RunValues, run_values
+from croncord.service.run_variables import require_variables
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json
@@ -83,7 +83,7 @@ class RerunService:
         if run.target and run.target not in self._state_client.state.nodes:
             raise _node_is_gone(run)
         environment = run.environment if environment is None else environment
-        require_variables(caller, job, environment)
+        require_variables(self._state_client.state, caller, job, environment, parameters, files)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
         new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
@@ -103,7 +103,7 @@ class RerunService:
         Where the run cannot be superseded, start a new workflow run with its parameters instead.
         """
         run, job = await self._repeatable(caller, run_id)
-        require_variables(caller, job, run.environment)
+        require_variables(self._state_client.state, caller, job, run.environment)
         agreed, now = self._state_client.state, self._state_client.now()
         target = run.target if run.target in agreed.nodes else ""
         if run.upstream and run.is_open:

@@ -11,7 +11,8 @@ from croncord.domain.run import run_id
 from croncord.errors import Conflict
 from croncord.service.approval_guards import require_test_run
 from croncord.service.caller import Caller
-from croncord.service.lookup import find_job, require_definition
+from croncord.service.job_rights import require_definition
+from croncord.service.lookup import find_job
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
@@ -49,7 +50,7 @@ class TrialService:
         spec = await self._patterns.read_job(caller, _unscheduled(named))
         ref = str(fields.get("id") or fields.get("name") or "")
         old = find_job(agreed, caller, ref, "edit", missing_ok=True)
-        require_definition(agreed, caller, spec, old)
+        rights = require_definition(self._state_client, caller, spec, old)
         caller.require_job("run", spec.tags)
         require_test_run(old)
         trials = sum(run.trigger is Trigger.TRIAL for run in agreed.open_runs.values())
@@ -66,6 +67,7 @@ class TrialService:
                 job_id=job_id,
                 run_id=run_id(job_id, at, "trial"),
                 spec=_within_limits(spec),
+                rights=rights,
             )
         )
         return self._runs.started(caller, value)

@@ -123,7 +123,9 @@ def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: st
     if state.level >= 4 and old is not None and old.name == spec.name:
         upstream -= {entry.job for entry in old.spec.after}
     names = (spec.name, former)
-    return bool(upstream) and any(name in upstream or state.jobs_after(name) for name in names)
+    return bool(upstream) and any(
+        name in upstream or state.jobs_after(name, with_suspended=True) for name in names
+    )
 
 
 def _after(job: Job | None, replaced: str) -> tuple[Dependency, ...]:

@@ -32,7 +32,7 @@ def as_first_step(state: ClusterState, job: Job, run: Run, values: Mapping[str, 
 
 def passed_on(inherited: Inherited, upstream: Job, job: Job) -> Inherited:
     """Return what a job may inherit from a run of an upstream job."""
-    if may_receive_secrets(job.spec.tags, upstream.spec.tags):
+    if may_receive_secrets(job.trusted_tags, upstream.spec.tags):
         return inherited
     withheld = tuple(sorted({*inherited.withheld, *private_names(inherited)}))
     return msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)

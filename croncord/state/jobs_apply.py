@@ -1,11 +1,13 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What the commands about jobs do to the state."""
 
+from collections.abc import Collection
+
 import msgspec
 
 from croncord.domain.level import reworded
 from croncord.domain.lifecycle import Reason
-from croncord.domain.model import Job, JobSpec, join_names
+from croncord.domain.model import Job, JobRights, JobSpec, join_names
 from croncord.domain.run import Kill
 from croncord.state.alerts import reset_alerts, unknown_channel
 from croncord.state.commands import DeleteJob, PauseJob, PutJob
@@ -55,6 +57,7 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
         paused_at=old.paused_at if old else None,
         paused_by=old.paused_by if old else "",
         set_back=old.set_back if old else None,
+        rights=_rights(old, command),
     )
     if job.spec.paused != (old is not None and old.spec.paused):
         job = set_paused(job, command, paused=job.spec.paused, by=command.by)
@@ -63,18 +66,43 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
     reset_alerts(state, job, old, command.at)
     if old is not None and old.name != job.name:
         _rename_in_dependents(state, old.name, job.name, command)
+    if command.keeps_downstream is not None:
+        downstream = {each.id for each in state.jobs_after(job.name)}
+        _suspend(state, job, downstream.difference(command.keeps_downstream))
     return Outcome(job, rows=tuple(skip_when_paused(state, job, command)))
+
+
+def _rights(old: Job | None, command: PutJob) -> JobRights:
+    """Return the saved job's rights. A suspension outlasts a save that was prepared before it."""
+    kept = {entry.job for entry in command.spec.after}.difference(command.resumes)
+    return JobRights(
+        needs_own_user=command.needs_own_user,
+        foreign_tags=command.foreign_tags,
+        suspended=tuple(name for name in old.rights.suspended if name in kept) if old else (),
+    )
+
+
+def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> None:
+    """Suspend the dependency of these jobs on the upstream job."""
+    for job in state.jobs_after(upstream.name):
+        if job.id in job_ids:
+            state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
+
+
+def _with_suspended(job: Job, names: Collection[str]) -> Job:
+    rights = msgspec.structs.replace(job.rights, suspended=tuple(sorted(names)))
+    return msgspec.structs.replace(job, rights=rights)
 
 
 def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJob) -> None:
     """Save a new version of each job that depends on a renamed job."""
-    for job in state.jobs_after(old):
+    for job in state.jobs_after(old, with_suspended=True):
         after = tuple(
             msgspec.structs.replace(entry, job=new) if entry.job == old else entry
             for entry in job.spec.after
         )
         changed = msgspec.structs.replace(
-            job,
+            _with_suspended(job, {new if name == old else name for name in job.rights.suspended}),
             spec=msgspec.structs.replace(job.spec, after=after),
             version=job.version + 1,
             updated_at=command.at,
@@ -145,9 +173,9 @@ def wrong_secret(state: ClusterState, spec: JobSpec) -> str:
     return ""
 
 
-def _dependents(state: ClusterState, job: Job) -> str:
+def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()) -> str:
     """Return a clause that names the job's downstream jobs; empty if it has none."""
-    names = [user.name for user in state.jobs_after(job.name)]
+    names = [each.name for each in state.jobs_after(job.name) if each.id not in ignored_ids]
     if not names:
         return ""
     s = "s" if len(names) == 1 else ""
@@ -179,7 +207,8 @@ def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
         return refuse("not_found", "no such job")
     if command.expect_version is not None and job.version != command.expect_version:
         return refuse("version", f"the job is at version {job.version}")
-    if jobs := _dependents(state, job):
+    suspends = frozenset(command.suspends)
+    if jobs := _dependents(state, job, suspends):
         return refuse(
             "conflict",
             f"{jobs}; edit or delete the downstream jobs first",
@@ -207,6 +236,7 @@ def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
             if may_still_run(state, run.id) is not None:
                 rows.append(msgspec.structs.replace(run, kill=kill))
                 state.close_run(rows[-1])
+    _suspend(state, job, suspends)
     state.remove_job(job)
     state.addresses.pop(job.id, None)
     return Outcome(job, rows=tuple(rows))

@@ -108,7 +108,7 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
         return []
     wanted = conditions(job)
     upstream = [each for name in wanted if (each := state.job_named(name)) is not None]
-    if not upstream or any(each.id not in flow.ends for each in upstream):
+    if not upstream or job.rights.suspended or any(each.id not in flow.ends for each in upstream):
         return []
     others = tuple(it for it in flow.waiting if it != job.id)
     if _is_active(state, upstream, ended.flow_id):

@@ -1,9 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The command that runs a definition once that is not saved."""
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
-from croncord.domain.model import JobSpec
+from croncord.domain.level import since
+from croncord.domain.model import JobRights, JobSpec
 from croncord.state.command import Command
 
 
@@ -15,3 +16,4 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
     job_id: str
     run_id: str
     spec: JobSpec
+    rights: Annotated[JobRights, since(4)] = JobRights()

@@ -31,6 +31,7 @@ def try_job(state: ClusterState, command: TryJob) -> Outcome:
         updated_by=command.by,
         anchor=command.at,
         next_due=None,
+        rights=command.rights,
     )
     run = new_run(
         job, command, run_id=command.run_id, nominal_time=command.at, trigger=Trigger.TRIAL

@@ -68,7 +68,7 @@ class Team:
 
     def is_let_in(self, sink):
         """What an admin does for a new team."""
-        grant = {"role": "operator", "tags": [self.name], "run_on": ["site=lab"]}
+        grant = {"role": "operator", "tags": [self.name], "run_as": ["*"], "run_on": ["site=lab"]}
         person = {"name": f"{self.name}-ann", "password": PASSWORD, "grants": [grant]}
         self.node.post("/api/v1/users", person)
         made = self.node.post("/api/v1/tokens", {"name": f"{self.name}-ci", "grants": [grant]})

@@ -150,6 +150,8 @@ class RunWithPage:
         valid, invalid = read_values(job, asked)
         nodes = await services.cluster.nodes(stale=True)
         titles = {f"{_PARAMETER}{it['name']}": it["title"] or it["name"] for it in _asked(job)}
+        settable = services.jobs.checks.settable_variables(auth.caller(request), job["id"])
+        values = {name: value for name, value in values.items() if name in settable}
         context = {
             "job": job,
             "parameters": _asked(job),

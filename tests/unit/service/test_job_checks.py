@@ -15,7 +15,9 @@ from croncord.service.job_check import JobChanges
 from croncord.state.commands import DrainNode
 from croncord.state.state import ClusterState
 
-TEAM = Caller("user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",)),))
+TEAM = Caller(
+    "user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",), run_as=("*",)),)
+)
 
 
 def job(name, *after, **fields):

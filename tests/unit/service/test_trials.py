@@ -9,8 +9,12 @@ from croncord.domain.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound
 from croncord.service import Caller, trials
 
-TEAM = Caller("user:zoe", "viewer", "", grants=(Grant(role="operator", tags=("web",)),))
-OTHERS = Caller("user:max", "viewer", "", grants=(Grant(role="operator", tags=("db",)),))
+TEAM = Caller(
+    "user:zoe", "viewer", "", grants=(Grant(role="operator", tags=("web",), run_as=("*",)),)
+)
+OTHERS = Caller(
+    "user:max", "viewer", "", grants=(Grant(role="operator", tags=("db",), run_as=("*",)),)
+)
 
 
 async def start(office, caller=OPERATOR, **fields):

@@ -12,7 +12,9 @@ from croncord.service import Caller
 from croncord.state.commands import PutJob
 
 HERE = "127.0.0.1"
-TEAM_A = Caller("token:a", "viewer", HERE, grants=(Grant(role="operator", tags=("team-a",)),))
+TEAM_A = Caller(
+    "token:a", "viewer", HERE, grants=(Grant(role="operator", tags=("team-a",), run_as=("*",)),)
+)
 STARTER = Caller("token:ci", "operator", HERE, scopes=("run",))
 
 
@@ -91,7 +93,7 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):
     run = await jobs.run(STARTER, "backup", environment={"MONTH": "2"})
     assert run["environment"] == {"MONTH": "2"}
     for name in ("BASH_ENV", "BASH_FUNC_echo%%", "PYTHONPATH", "LD_PRELOAD", "month"):
-        with pytest.raises(Forbidden, match="only the variables that the job already defines"):
+        with pytest.raises(Forbidden, match=f"cannot set {name}"):
             await jobs.run(STARTER, "backup", environment={"MONTH": "2", name: "x"})
     edited = await jobs.run(TEAM_A, "backup", environment={"EXTRA": "x"})
     assert edited["environment"] == {"EXTRA": "x"}

@@ -1,0 +1,77 @@
+"""A caller who can start a job but not edit it sets only the inputs that the job offers."""
+
+import pytest
+from sample_services import ADMIN, OPERATOR
+
+from croncord.errors import Forbidden
+from croncord.service import Caller
+
+STARTER = Caller("token:ci", "operator", "", scopes=("run",))
+CODE = "$(id >&2)"
+
+
+@pytest.mark.parametrize(
+    "name", ["BASH_ENV", "PATH", "SHELL", "LD_PRELOAD", "PYTHONPATH", "PERL5OPT", "NODE_OPTIONS"]
+)
+async def test_code_variable_is_rejected_although_the_job_defines_it(office, name):
+    jobs = office.services.jobs
+    await office.job(environment={name: "/etc/profile", "ENV": "test"}, overlap="allow")
+    for at in ("", "2999-01-01T00:00"):
+        with pytest.raises(Forbidden, match=f"cannot set {name}: such a variable can run other"):
+            await jobs.run(STARTER, "backup", environment={name: CODE}, at=at)
+    await jobs.run(STARTER, "backup", environment={name: "/etc/profile", "ENV": "prod"})
+    await jobs.run(OPERATOR, "backup", environment={name: CODE})
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"parameters": [{"name": "VERSION"}]}, {"origin": {"crontab": "/etc/crontab on web1"}}],
+)
+async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(office, fields):
+    job = await office.job(environment={"DB_HOST": "db1"}, **fields)
+    with pytest.raises(Forbidden, match="cannot set DB_HOST: token:ci can set only the parameters"):
+        await office.services.jobs.run(STARTER, "backup", environment={"DB_HOST": "elsewhere"})
+    assert not office.services.jobs.checks.settable_variables(STARTER, job["id"])
+
+
+async def test_webhook_of_an_admin_sets_parameters_only(office):
+    job = await office.job(environment={"BASH_ENV": "/etc/profile"}, parameters=[{"name": "V"}])
+    addresses = office.services.addresses
+    await office.add_user("ada", "admin")
+    url = (await addresses.create(ADMIN, "backup", {"name": "ci"}, ""))["url"]
+    webhook = await addresses.webhook(job["id"], url.rpartition("/")[2], "")
+    rest = {"parameters": {}, "files": {}, "idempotency_key": ""}
+    with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
+        await addresses.start(webhook, "", environment={"BASH_ENV": CODE}, **rest)
+    await addresses.start(webhook, "", environment={"V": "1"}, **rest)
+
+
+async def test_rerun_and_resume_follow_the_same_rule(office):
+    reruns = office.services.reruns
+    await office.job(environment={"BASH_ENV": "/etc/profile"})
+    run = await office.run(environment={"BASH_ENV": "/tmp/debug"})  # noqa: S108  # never read
+    await office.launch(run["id"])
+    await office.finish(run["id"], "failed")
+    for attempt in (
+        reruns.rerun(STARTER, run["id"]),
+        reruns.resume(STARTER, run["id"], environment={"BASH_ENV": CODE}),
+    ):
+        with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
+            await attempt
+    await reruns.resume(STARTER, run["id"], environment={})
+
+
+@pytest.mark.parametrize("name", ["PATH", "BASH_ENV", "LD_PRELOAD"])
+async def test_parameter_that_accepts_code_gets_a_warning_and_needs_an_editor(office, name):
+    jobs = office.services.jobs
+    fields = {"name": "backup", "script": "true\n", "parameters": [{"name": name}]}
+    (warning,) = (await jobs.validate(ADMIN, fields))["warnings"]
+    assert f"the parameter {name} can make the script run other code" in warning
+    await jobs.create(ADMIN, fields)
+    for given in ("parameters", "environment"):
+        with pytest.raises(Forbidden, match=f"cannot set {name}"):
+            await jobs.run(STARTER, "backup", **{given: {name: CODE}})
+    restricted = {"name": name, "kind": "choice", "choices": ["/opt/a", "/opt/b"]}
+    await jobs.patch(ADMIN, "backup", {"parameters": [restricted]})
+    assert await jobs.checks.warnings(ADMIN, "backup") == []
+    await jobs.run(STARTER, "backup", parameters={name: "/opt/b"})
