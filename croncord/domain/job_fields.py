@@ -90,8 +90,8 @@ FIELDS: Final = (
     ),
     JobField(
         "approve_in_workflow", "Approval in workflows", "--approve-in-workflow", "",
-        "also require approval when an upstream job starts this job", "what",
-        "Also require approval when an upstream job starts this job",
+        "require approval in every workflow run, even a scheduled or already approved one", "what",
+        "Require approval in every workflow run, even a scheduled or already approved one",
     ),
     JobField("target.nodes", "Nodes", "--node", "NAME", "node that may run the job; repeatable; default: any"),
     JobField(

@@ -285,7 +285,7 @@ class JobSpec(Value, frozen=True, kw_only=True):
     approver: Annotated[Approver, since(2)] = "none"
     """Who has to approve a run that somebody else started by hand; see `croncord.state.approvals_apply`."""
     approve_in_workflow: Annotated[bool, since(4)] = False
-    """Whether `approver` also applies when an upstream job starts it."""
+    """Whether `approver` applies in every workflow run, even a scheduled or already approved one."""
 
     def usual_values(self) -> dict[str, str]:
         """Return the parameters as its runs have them that nobody is asked about."""

@@ -4,7 +4,7 @@
 import msgspec
 
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Kill
+from croncord.domain.run import Kill, Run
 from croncord.state.approval_rules import as_requested
 from croncord.state.commands import ReportKill, RequestKill
 from croncord.state.endings import end_run, not_launched
@@ -28,8 +28,8 @@ def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
         detail = "the run was canceled before it was approved"
         row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, command, detail)
         return Outcome(row, rows=tuple(end_run(state, row, command)))
-    if run.inherited.request is None and command.by.startswith(("user:", "token:")):
-        run = as_requested(state, run, command.by)  # the kill can start failure handlers
+    if run.inherited.request is None and (by := _caused_by(state, run, command)):
+        run = as_requested(state, run, by)  # the kill can start failure handlers
     job = state.job_version(run.job_id, run.job_version)
     grace_seconds = command.grace_seconds
     if grace_seconds is None:
@@ -54,6 +54,15 @@ def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
         return Outcome(run, rows=(run,))
     state.put_run(run)
     return Outcome(run)
+
+
+def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
+    """Return the user or token behind a kill, also through a run that replaces this one."""
+    if command.by.startswith(("user:", "token:")):
+        return command.by
+    others = state.runs_of_job(run.job_id) if command.reason is Reason.REPLACED else []
+    queued = state.in_order(it for it in others if it.is_queued and not it.is_later)
+    return next((it.inherited.request.by for it in reversed(queued) if it.inherited.request), "")
 
 
 def report_kill(state: ClusterState, command: ReportKill) -> Outcome:

@@ -168,8 +168,8 @@ ENDPOINTS = (
         method="POST",
         path=RUN + "/approve",
         handler=approve,
-        summary="Approve a run that is waiting for approval. You cannot approve a run that you "
-        "started",
+        summary="Approve a run that is waiting for approval. A token needs the scope `approve`. "
+        "You cannot approve a run that you or a token that you created started",
         role="operator",
         answer=RunView,
     ),

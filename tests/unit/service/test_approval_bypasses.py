@@ -138,17 +138,17 @@ async def test_a_run_that_was_never_approved_is_skipped_and_starts_nothing(offic
     assert not any(office.runs(name) for name in ("success", "failure", "always", "join"))
 
 
-@pytest.mark.parametrize(("is_killed", "state"), [(False, "running"), (True, "waits")])
-async def test_the_failure_handler_of_a_scheduled_run_waits_only_after_a_kill(
-    office, ci, is_killed, state
-):
-    await office.job("work", schedule=DAILY)
+@pytest.mark.parametrize("ending", ["failure", "kill", "replacement"])
+async def test_the_failure_handler_of_a_scheduled_run_waits_only_after_a_kill(office, ci, ending):
+    await office.job("work", schedule=DAILY, overlap="replace")
     await office.job("rollback", approver="admin", after=after("work", on="failure"))
     await office.wait(600)
-    if is_killed:
+    if ending == "kill":
         await office.services.runs.kill(ci, office.running("work")[0].id)
-    await office.end("work", "killed" if is_killed else "failed")
-    assert states(office, "rollback") == [state]
+    elif ending == "replacement":
+        await start(office, ci, "work")
+    await office.end("work", "failed" if ending == "failure" else "killed")
+    assert states(office, "rollback") == ["running" if ending == "failure" else "waits"]
 
 
 # Upstream jobs
