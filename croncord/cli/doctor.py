@@ -17,6 +17,7 @@ from croncord.cli.connection import (
     is_this_machine,
     local_data_dir,
 )
+from croncord.cli.doctor_grants import grant_checks
 from croncord.cli.health import health_of, say_checks
 from croncord.cli.notify_warning import failures_check, list_of_channels
 from croncord.cli.output import say, say_json
@@ -63,7 +64,7 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
     async with Client(connection) as client:
         try:
             health = health_of(await client.get(path_of("cluster")))
-            return [*found, *health.checks, *await _alerts(client)]
+            return [*found, *health.checks, *await _alerts(client), *await grant_checks(client)]
         except CronCordError as error:
             found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
     if closed or not any(map(is_this_machine, connection.urls)):

@@ -45,8 +45,11 @@ class Grant(Value, frozen=True, kw_only=True):
     def lets_run(self, user: str, labels: Mapping[str, str]) -> bool:
         """Whether a job may run as that user on all nodes with those labels."""
         targeted = {f"{key}={value}" for key, value in labels.items()}
-        is_ordinary = not self.run_as and user not in ("", "root")
-        return (is_ordinary or self.names_user(user)) and targeted.issuperset(self.run_on)
+        return self.allows_user(user) and targeted.issuperset(self.run_on)
+
+    def allows_user(self, user: str) -> bool:
+        """Whether a job may run as that user on a node where it is not the daemon's user."""
+        return self.names_user(user) or (not self.run_as and user not in ("", "root"))
 
     def names_user(self, user: str) -> bool:
         """Whether a job may run as that user even on a node where it is the daemon's user."""

@@ -43,6 +43,10 @@ _ACTS: MappingProxyType[Role, Scope] = MappingProxyType(
 """What is done to things that belong to no job, by the role that it takes."""
 
 
+class UserForbidden(Forbidden):
+    """The caller's grants do not allow the job's Unix user."""
+
+
 @dataclass(frozen=True)
 class Caller:
     """A caller whose identity was checked.
@@ -147,7 +151,8 @@ class Caller:
         self.require_job("edit", spec.tags)
         if not self.may_define(spec):
             allowed = "; or ".join(grant.words() for grant in self._editing(spec))
-            raise Forbidden(
+            is_user_allowed = any(grant.allows_user(spec.user) for grant in self._editing(spec))
+            raise (Forbidden if is_user_allowed else UserForbidden)(
                 f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
                 f"{_nodes_words(spec)}; {self.name} has only these grants: {allowed}",
                 hint="Set the job's `user` and `target.labels` to values that your grants allow, "

@@ -11,7 +11,7 @@ from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Inva
 from croncord.pacing import paced
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
-from croncord.service.caller import Caller
+from croncord.service.caller import Caller, UserForbidden
 from croncord.service.edits import tick_changes
 from croncord.service.hidden_jobs import job_in_reach
 from croncord.service.job_draft import JobDraft
@@ -262,7 +262,9 @@ def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> l
     """Return why saving a job with those tags was refused, by the field that has to change."""
     if isinstance(error, Invalid):
         return list(error.errors)
-    if isinstance(error, Forbidden):
+    if isinstance(error, UserForbidden):
+        field = "user"
+    elif isinstance(error, Forbidden):
         field = "target.labels" if caller.may_job("edit", tags) else "tags"
     else:
         field = "" if isinstance(error, NeedsUpgrade) else "name"

@@ -295,7 +295,7 @@ def test_errors_go_to_their_fields_in_the_order_of_the_form():
     ("tags", "field"), [("team-a", "target-labels"), ("team-b", "tags"), ("", "tags")]
 )
 async def test_a_refusal_stands_at_the_field_that_leads_out_of_reach(office, tags, field):
-    grants = [{"role": "operator", "tags": ["team-a"], "run_on": ["team=a"]}]
+    grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"], "run_on": ["team=a"]}]
     made = await office.services.people.create_token(ADMIN, {"name": "t", "grants": grants})
     sent = {"name": "x", "script": "true", "schedule": "@daily", "tags": tags}
     async with visiting(office) as visitor:
