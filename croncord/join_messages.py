@@ -6,6 +6,7 @@ from typing import Protocol
 import msgspec
 
 from croncord.domain.model import Name, NodeRole
+from croncord.worker_messages import OwnKey
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,6 +32,8 @@ class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
     urls: tuple[str, ...]
     """Their web addresses."""
     secret: bytes = b""
+    """The cluster secret; empty for a worker that gets a key."""
+    worker_key: OwnKey | None = None
     certificate_authority: str = ""
     """PEM of the authority that signs the nodes' certificates, where there is one."""
 
@@ -69,4 +72,4 @@ class Invitations(Protocol):
         """
 
     def seal(self, opened: OpenedRequest, answer: JoinAnswer) -> bytes:
-        """Return the answer, readable by who asked only, with the cluster secret put into it."""
+        """Return the answer, readable by who asked only, with a worker key or the cluster secret."""

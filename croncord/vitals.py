@@ -41,6 +41,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Its machine's clock minus the leader's time, measured both ways; None of an older release."""
     is_caught_up: bool = False
     """Whether it has sorted out which runs its previous process may have started."""
+    has_cluster_secret: bool = False
+    """Of a worker: whether it can still read the cluster secret."""
     member: str = ""
     """Of a worker: the member that it is connected to."""
     workers: tuple["Vitals", ...] = ()

@@ -8,13 +8,15 @@ the worker's own runs (`Orders`). Each message is
     16 bytes  a BLAKE2b code over its number and the body, under a key of this connection
     body, msgpack
 
-so that without TLS too nobody on the way can change, leave out or repeat an order. They can read it.
+so that without TLS too nobody on the way can change, leave out or repeat an order. They can read it,
+except for keys and secrets. The connection's key is derived from the worker's own key, which the header
+`Croncord-Worker` names, or from the cluster secret while the worker has no key.
 """
 
 import hashlib
 import hmac
 from datetime import datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -41,10 +43,73 @@ PATH: Final = "internal/v1/worker"
 NONCE_BYTES: Final = 32
 """The member's answer begins with so many random characters."""
 CODE_BYTES: Final = 16
+KEY_BYTES: Final = 32
+KEY_HEADER: Final = "Croncord-Worker"
 BODY_BYTES_MAX: Final = 64 * 1024 * 1024
 """A worker has hundreds of runs in hand at most, and a script is no larger than a megabyte."""
 
 _PURPOSE: Final = b"croncord worker's connection, 1"
+
+
+# --- credentials ----------------------------------------------------------------------------------
+
+
+class OwnKey(msgspec.Struct, frozen=True, kw_only=True):
+    """A worker's key, as the worker has it."""
+
+    id: str
+    key: bytes
+
+
+class KeyClaim(NamedTuple):
+    """The words of the header `Croncord-Worker`. Nothing in it is proven yet."""
+
+    name: str
+    key: str
+    disk: str
+    instance: str
+
+
+class Revoked(Unauthenticated):
+    """The key is that of a removed worker. The worker believes this only with the right `proof`."""
+
+    def __init__(self, name: str, proof: bytes, *, may_rejoin: bool) -> None:
+        super().__init__(f"the worker {name[:128]} was removed from the cluster")
+        self.proof = proof
+        self.may_rejoin = may_rejoin
+
+
+class RevocationNotice(msgspec.Struct, frozen=True, kw_only=True):
+    """The JSON body of the HTTP 401 response for `Revoked`."""
+
+    detail: str
+    proof: bytes
+    may_rejoin: bool
+
+
+class DuplicateNode(Conflict):
+    """Another process is running under the worker's name."""
+
+    kind = "duplicate-node"
+
+
+def revocation_of(key: bytes) -> bytes:
+    """Return the value with which the cluster proves that it has revoked a key."""
+    return hmac.digest(key, b"croncord worker key revoked, 1", "sha256")
+
+
+def cluster_secret_proof(cluster_secret: bytes, key: bytes) -> bytes:
+    """Return the proof that the holder of a worker key also has the cluster secret."""
+    return hmac.digest(cluster_secret, b"croncord worker has the secret, 1" + key, "sha256")
+
+
+def masked(key: bytes, secret: bytes, label: str) -> bytes:
+    """Encrypt or decrypt a key with a one-time pad. Each label must be used for one key only.
+
+    The message's code protects its integrity. Unlike AES, this needs no further library in a worker.
+    """
+    pad = hmac.digest(secret, f"croncord key pad, 1\n{label}".encode(), "sha256")
+    return bytes(a ^ b for a, b in zip(key, pad, strict=True))
 
 
 # --- what a worker says ---------------------------------------------------------------------------
@@ -65,6 +130,17 @@ class Attach(Question, frozen=True, kw_only=True):
     """Attempts of an earlier connection or life that it still takes care of."""
     wants_orders: bool = True
     """False of a connection for outputs only."""
+    instance: str = ""
+    """See `croncord.node.instance`. Releases before 0.4 send neither this nor the fields below."""
+    session_key: bytes = b""
+    """The key for the secrets in its orders and results, masked with `salt` as the label."""
+    salt: str = ""
+    secret_proof: bytes = b""
+    """See `cluster_secret_proof`."""
+
+
+class RenewKey(Question, frozen=True, kw_only=True):
+    """Ask for the next key. The answer is an `OwnKey`, masked with its id as the label, or None."""
 
 
 class Propose(Question, frozen=True, kw_only=True):
@@ -124,6 +200,7 @@ class Asked(msgspec.Struct, frozen=True):
     number: int
     question: (
         Attach
+        | RenewKey
         | Propose
         | CatchUp
         | Report
@@ -185,10 +262,15 @@ class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     secrets: tuple[Secret, ...] = ()
     members: dict[str, str]
     """Web addresses of the nodes that keep outputs, by name."""
+    member: str = ""
+    """The member that sends these orders."""
 
 
 class Dismissed(msgspec.Struct, frozen=True, tag=True):
-    """The worker was removed from the cluster, for good."""
+    """The worker was removed from the cluster."""
+
+    may_rejoin: bool = False
+    """Whether it is an ephemeral worker that deregistered, and that no admin removed."""
 
 
 Told = Answer | Orders | Dismissed
@@ -200,6 +282,7 @@ _KINDS: Final = {
     kind.kind: kind
     for kind in (
         Conflict,
+        DuplicateNode,
         Forbidden,
         Malformed,
         NoLeader,
@@ -230,7 +313,7 @@ class Seal:
     """Marks the messages of one direction, or checks them, in the order in which they are sent."""
 
     def __init__(self, secret: bytes, *, worker_nonce: str, member_nonce: str, of: str) -> None:
-        """Take the cluster secret, what both sides drew for this connection, and who sends."""
+        """Take the credential, what both sides drew for this connection, and who sends."""
         drawn = f"{worker_nonce}\n{member_nonce}\n{of}".encode()
         self._key = hmac.digest(hmac.digest(secret, _PURPOSE, "sha256"), drawn, "sha256")
         self._count = 0

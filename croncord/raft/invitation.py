@@ -1,4 +1,4 @@
-"""How a new machine gets the cluster secret over a network that others listen to.
+"""How a new machine gets the cluster secret or a worker key over a network that others listen to.
 
 A join token is an id and 32 random bytes. The cluster keeps the id and a key derived from the bytes
 (HKDF), never the bytes. A machine that has the cluster secret already uses a key derived from that.
@@ -97,7 +97,7 @@ class Invitations:
             if signed.token_id:
                 raise Unauthenticated(
                     "unknown join token",
-                    hint="The token has expired or belongs to another cluster. Create a new one on a member: "
+                    hint="The token has expired, was revoked or belongs to another cluster. Create a new one on a member: "
                     "croncord cluster join-token",
                 )
             raise Unauthenticated(
@@ -115,14 +115,14 @@ class Invitations:
         )
 
     def seal(self, opened: OpenedRequest, answer: JoinAnswer) -> bytes:
-        """Return the answer, readable by who asked only; the cluster secret is put into it.
+        """Return the answer, readable by who asked only; without a worker key, it has the cluster secret.
 
         Raises Malformed.
         """
         private = X25519PrivateKey.generate()
         public = _public_bytes(private)
         key = _answer_key(private, opened.public, opened.key, (opened.public, public))
-        whole = msgspec.structs.replace(answer, secret=self._secret)
+        whole = msgspec.structs.replace(answer, secret=b"" if answer.worker_key else self._secret)
         return _encode(
             _Sealed(public, ChaCha20Poly1305(key).encrypt(bytes(12), _encode(whole), b""))
         )

@@ -45,7 +45,7 @@ def join_route() -> web.RouteDef:
 
 async def _join(request: web.Request) -> web.Response:
     body = await read_bytes(request, at_most=JOIN_BYTES_MAX, what="the join request")
-    answer = await request.app[SERVICES].membership.admit(body)
+    answer = await request.app[SERVICES].admission.admit(body)
     return web.Response(body=answer, content_type="application/octet-stream")
 
 
