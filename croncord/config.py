@@ -101,6 +101,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Role of everybody who signs in there; `none` refuses who is in no group above."""
     log_level: LogLevel = "info"
     log_format: Literal["text", "json"] = "text"
+    log_audit_entries: bool = False
+    """Print each audit entry to standard error as one JSON line."""
 
     def read_join_token(self) -> str:
         """Return the join token that was given, if any. Raises ConfigError."""
@@ -426,7 +428,8 @@ def _check_tls(settings: Settings) -> None:
     missing = [key for key, path in files.items() if path is None]
     given = [key for key in files if key not in missing]
     is_told = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
-    if given and missing and not (missing == ["tls_ca"] and is_told):
+    only_verifies = settings.role == "worker" and given == ["tls_ca"]
+    if given and missing and not (missing == ["tls_ca"] and is_told) and not only_verifies:
         raise ConfigError(
             f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
             hint="Set tls_cert, tls_key and tls_ca together. Create the files with `croncord cluster init-tls`.",

@@ -13,6 +13,7 @@ from typing import Literal, Protocol
 import msgspec
 
 from croncord.domain.audit import AuditEntry, AuditFilter
+from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
 from croncord.domain.run import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
 from croncord.domain.run_summary import RunSummary
@@ -238,6 +239,12 @@ class AuditTrail(Protocol):
         for a cursor that is not one.
         """
 
+    async def flush(self) -> None:
+        """Return when everything put so far is on disk."""
+
+    def scan(self) -> AsyncIterator[AuditEntry | str]:
+        """Yield all that is on disk, oldest first: an entry, or what is wrong with a record."""
+
 
 class AuditPages(Protocol):
     """The audit trail as other nodes read it, to fill what they lack."""
@@ -449,6 +456,9 @@ class Peers(Protocol):
 
     async def freeze(self, node_http: str, order: FreezeOrder) -> None:
         """Have another node stand still. Raises Conflict, Unreachable."""
+
+    async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
+        """Have another member verify its audit log. Raises NoLeader, Unreachable."""
 
     async def log_search(self, node_http: str, order: SearchOrder) -> SearchAnswer:
         """Have another node search its copies. Raises Unreachable."""

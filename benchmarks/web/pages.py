@@ -29,6 +29,7 @@ import aiohttp
 from aiohttp import web
 
 from croncord.clock import SystemClock
+from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, Node
 from croncord.domain.run import LogInfo, Run, run_id
@@ -41,7 +42,6 @@ from croncord.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services
-from croncord.state.audit import audit_entry
 from croncord.state.commands import InitCluster, PutNode
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
@@ -169,12 +169,7 @@ async def house(directory: Path) -> AsyncIterator[House]:
     ledger = await RunLedger.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs", node="n1")
     audit = await AuditLog.start(directory / "audit")
-
-    def note(index: int, command: object, outcome: object) -> None:
-        entry = audit_entry(replica.state, index, command, outcome)  # type: ignore[arg-type]  # as the daemon does
-        audit.put([entry] if entry else [])
-
-    replica.subscribe(note)
+    replica.subscribe(AuditWriter(audit, "n1", prints=False))
     now = datetime.now(UTC)
     await replica.propose(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))
     for name in ("n1", "n2", "n3"):

@@ -4,6 +4,7 @@ import argparse
 from typing import Any
 
 from croncord.cli import words
+from croncord.cli.audit_verify import add_verify
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say_bytes, say_json, say_table
@@ -18,7 +19,7 @@ _FILTERS = ("by", "subject", "action")
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `audit`, a command without a verb."""
+    """Add `audit`, which lists entries unless it has a verb."""
     audit = add_verb(
         nouns,
         "audit",
@@ -27,7 +28,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example=(
             "croncord audit --since 2026-11-01 --by ada\n"
             "croncord audit --subject job:backup\n"
-            "croncord audit --export csv > audit.csv"
+            "croncord audit --export csv > audit.csv\n"
+            "croncord audit verify"
         ),
     )
     add_since_and_until(audit, of_runs=False)
@@ -59,6 +61,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     audit.add_argument(
         "--export", choices=("ndjson", "csv"), help="print all matching entries in this format"
     )
+    add_verify(audit.add_subparsers(title="commands", metavar="[COMMAND]", dest="verb"))
 
 
 async def show_audit(client: Client, args: argparse.Namespace) -> None:

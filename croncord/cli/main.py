@@ -53,7 +53,7 @@ NOUNS: Nouns = {
         "manage webhooks that start jobs, and ping URLs for heartbeats",
         old_name="address",
     ),
-    "audit": Noun("croncord.cli.audit", "show or export the audit log"),
+    "audit": Noun("croncord.cli.audit", "show, export or verify the audit log"),
     "doctor": Noun("croncord.cli.doctor", "troubleshoot: run health checks and suggest fixes"),
     "setup-link": Noun(
         "croncord.cli.setup_link", "print a one-time link to set up an admin in the web UI"

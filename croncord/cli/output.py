@@ -53,13 +53,17 @@ def note(line: str) -> None:
 
 
 def say_json(value: Any) -> None:
-    """Print a value as indented JSON; its letters are escaped where the terminal's encoding lacks them."""
+    """Print a value as indented JSON; as ASCII if the terminal lacks or would obey a character."""
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
+    say(text if _is_safe_to_print(text) else json.dumps(json.loads(text), indent=2))
+
+
+def _is_safe_to_print(text: str) -> bool:
     try:
         text.encode(sys.stdout.encoding or "utf-8")
     except UnicodeEncodeError:
-        text = json.dumps(json.loads(text), indent=2)
-    say(text)
+        return False
+    return text.replace("\n", "").isprintable()
 
 
 def paint(text: str, colour: str, stream: TextIO | None = None) -> str:

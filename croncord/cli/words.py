@@ -5,6 +5,8 @@ import unicodedata
 from datetime import UTC, datetime
 from typing import Any
 
+from croncord.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
+
 _STEPS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
 _COARSE = 3
 
@@ -97,13 +99,6 @@ def upstream(job: dict[str, Any]) -> str:
     """Name the jobs that start a job: `extract succeeds or cleanup fails`; empty for none."""
     named = (f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"])
     return printable((" and " if job.get("after_mode") == "all" else " or ").join(named))
-
-
-def printable(text: str) -> str:
-    """Return `text` with everything that is not a printable character escaped."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def width(text: str) -> int:

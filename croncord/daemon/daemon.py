@@ -19,6 +19,7 @@ from croncord.addresses import split_address
 from croncord.clock import SystemClock
 from croncord.cluster_clock import ClusterClock
 from croncord.config import Settings
+from croncord.daemon.audit_writer import AuditWriter
 from croncord.daemon.background import BackgroundParts
 from croncord.daemon.bootstrap import (
     Introduction,
@@ -57,6 +58,7 @@ from croncord.node.disk_check import DiskCheck
 from croncord.node.freezer import Freezer
 from croncord.node.kill import boot_id
 from croncord.node.node_reports import NodeReports
+from croncord.node.order_secrets import OrderSecrets
 from croncord.node.own_process import OwnProcess
 from croncord.node.peer_check import PeerCheck
 from croncord.node.peers import HttpPeers
@@ -73,9 +75,6 @@ from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
 from croncord.service.workers import WorkerDesk
-from croncord.state.audit import audit_entry
-from croncord.state.commands import AnyCommand
-from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.vitals import NodeReport, Vitals
@@ -231,7 +230,8 @@ class Daemon(BackgroundParts):
         ledger = self._ledger
         self._replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         self._replica.on_restored(self._fill_gap)
-        self._replica.subscribe(self._note_change)
+        prints = self._settings.log_audit_entries
+        self._replica.subscribe(AuditWriter(self._audit, self._settings.name, prints=prints))
         await self._replica.start()
         self._standing.keep_identity(identity_of(self._settings))
         self.liveness.watch(lambda: self._replica.is_working(STUCK_SECONDS))
@@ -274,7 +274,11 @@ class Daemon(BackgroundParts):
             self._in_background(name, work)
         self._measures += [outputs.figures, self._replica.figures, OwnProcess().figures]
         audit_filler = AuditFiller(
-            self._audit, self._peers, clock=self._ages, addresses=self._other_addresses
+            self._audit,
+            self._peers,
+            clock=self._ages,
+            addresses=self._other_addresses,
+            head=lambda: self._replica.state.audit_head,
         )
         self._in_background("audit-fill", audit_filler.run())
         return outputs
@@ -292,6 +296,9 @@ class Daemon(BackgroundParts):
             clock=clock,
             ended_run=self._ledger.get,
             leader_now=clock_watch.leader_now,
+            vault=self._vault,
+            cipher=OrderSecrets,
+            cluster_secrets=(self._place.secret, *self._place.accepted),
         )
         runs = settings.data_dir / "runs"
         groups = find_home(label_of(runs))
@@ -388,6 +395,7 @@ class Daemon(BackgroundParts):
         )
         self._book.on_progress(self._services.tell_progress)
         self._in_background("calendar-feeds", self._services.calendar_feeds.run())
+        self._in_background("audit-events", self._services.audit_events.run())
         app = create_app(
             self._services,
             tls=self._requires_tls,
@@ -406,7 +414,7 @@ class Daemon(BackgroundParts):
                 audit=self._audit,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
-                workers=WorkerDoor(self._workers, (self._place.secret, *self._place.accepted)),
+                workers=WorkerDoor(self._workers),
             ),
             extra_routes=[join_route()],
             error_page=render_error,
@@ -452,16 +460,13 @@ class Daemon(BackgroundParts):
         await become_worker(
             replica=self._replica,
             membership=self._services.membership,
+            keys=self._workers.keys,
             only_here=OnlyHere(self._replica, *stores, other_addresses=self._other_addresses),
             agent=self._agent,
             probe=self._probe,
             standing=self._standing,
             clock=self._clock,
         )
-
-    def _note_change(self, index: int, command: AnyCommand, outcome: Outcome) -> None:
-        entry = audit_entry(self._replica.state, index, command, outcome)
-        self._audit.put([entry] if entry else [])
 
     def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:
         if self._replica.status().role != "leader":

@@ -217,7 +217,7 @@ async def _make(
             action="cluster.restore",
             subject="cluster",
         )
-        await unpacking.transform(restoring, header, entry)
+        await unpacking.transform(restoring, state, header, entry)
     finally:
         await unpacking.close()
     install(

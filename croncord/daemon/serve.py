@@ -194,6 +194,12 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     add("--log-format", choices=["text", "json"], help="daemon log format (default: text)")
     add(
+        "--log-audit-entries",
+        action="store_true",
+        default=None,
+        help="print each audit log entry to standard error as one JSON line, for syslog",
+    )
+    add(
         "--check-config",
         action="store_true",
         help="check whether a node can start or restart with these settings, then exit; checks the configured "
@@ -285,7 +291,7 @@ def _run_node(args: argparse.Namespace) -> int:
         gc.freeze()  # the program stays: to look through it for garbage holds up every request
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, say=at_once, reread=partial(read_settings, args)))
-        if standing.is_workers != was_worker and standing.record().cluster_id:
+        if standing.is_workers and not was_worker:
             start_anew(environment)  # in its new role
     except CronCordError as error:
         status = _tell(error)

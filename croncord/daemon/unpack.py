@@ -17,6 +17,7 @@ from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.ports import LogKey
+from croncord.state.audit_chain import chained
 from croncord.state.image import decode_image
 from croncord.state.restoring import Restoring, on_disk_of
 from croncord.state.state import ClusterState
@@ -160,7 +161,9 @@ class Unpacking:
             self._ledger.put(rows)
             await self._ledger.flush()
 
-    async def transform(self, restoring: Restoring, header: Header, entry: AuditEntry) -> None:
+    async def transform(
+        self, restoring: Restoring, state: ClusterState, header: Header, entry: AuditEntry
+    ) -> None:
         """Run the steps of the restore and write what they close, and who restored."""
         waiting: list[Run] = []
         for rows in restoring.steps():
@@ -173,5 +176,8 @@ class Unpacking:
             f"backup of {header.node} at Raft entry {header.index}; {restoring.lost} runs lost, "
             f"{restoring.not_launched} not started, {restoring.ticks} scheduled runs skipped"
         )
-        self._audit.put([msgspec.structs.replace(entry, detail=done)])
+        if (head := state.audit_head) and not header.ledger:
+            state.audit_head = msgspec.structs.replace(head, first=head.sequence + 1)
+            done += "; without the earlier audit log"
+        self._audit.put([chained(state, msgspec.structs.replace(entry, detail=done))])
         await self._audit.flush()

@@ -1,8 +1,25 @@
 """What was done to the cluster, by whom, from where: an entry of the audit trail."""
 
 from datetime import datetime
+from typing import Final
 
 import msgspec
+
+KEPT_DAYS: Final = 400
+"""Older entries are deleted: a year, and time for a late audit."""
+ADMIN_TOKEN_ACTOR: Final = "token:admin"  # noqa: S105  # a name
+"""The actor's name for the local admin token of any node."""
+
+
+class ChainLink(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry's place in the hash chain."""
+
+    sequence: int
+    previous: str
+    """The hash of the previous entry; empty for the first."""
+    previous_at: datetime
+    """The time of the previous entry: it shows whether retention can have deleted that entry."""
+    hash: str
 
 
 class AuditEntry(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,6 +42,8 @@ class AuditEntry(msgspec.Struct, frozen=True, kw_only=True):
     """What changed: names and digests; never a script, a password, a key or a secret."""
     outcome: str = ""
     """Empty when it was done, else why it was refused."""
+    chain: ChainLink | msgspec.UnsetType = msgspec.UNSET
+    """Unset below feature level 4, so that the stored bytes equal those of older releases."""
 
 
 class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,8 +8,10 @@ from datetime import timedelta
 from typing import Final, Protocol
 
 from croncord.clock import Clock
-from croncord.domain.audit import AuditEntry
-from croncord.logs.audit_log import KEPT_DAYS, AuditLog
+from croncord.domain.audit import KEPT_DAYS, AuditEntry
+from croncord.domain.audit_chain import ChainHead
+from croncord.domain.audit_check import defect
+from croncord.logs.audit_log import AuditLog
 from croncord.logs.backfill_from_peers import Filler
 
 PAUSE_SECONDS: Final = 3600.0
@@ -37,6 +39,7 @@ class AuditFiller(Filler):
         *,
         clock: Clock,
         addresses: Callable[[], Mapping[str, str]],
+        head: Callable[[], ChainHead | None] = lambda: None,
     ) -> None:
         super().__init__(
             trail,
@@ -47,6 +50,7 @@ class AuditFiller(Filler):
         )
         self._trail = trail
         self._peers = peers
+        self._head = head
 
     async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
         return await self._peers.audit_days(address)
@@ -55,6 +59,9 @@ class AuditFiller(Filler):
         taken, after = 0, ""
         while True:
             entries, after = await self._peers.audit_entries(address, day, after)
+            head = self._head()
+            # An entry that was altered on one member must not spread to the others.
+            entries = [it for it in entries if not defect(it, head.started_at if head else None)]
             self._trail.put(entries)
             await self._trail.flush()
             taken += len(entries)

@@ -10,7 +10,7 @@ changes nothing, and other nodes have the same.
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import Final
@@ -18,15 +18,13 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.audit import AuditEntry, AuditFilter
+from croncord.domain.audit import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.domain.run import milliseconds
 from croncord.errors import FieldError, Invalid, StoreError
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
 from croncord.logs.keys import day_of, pack_number, with_check, without_check
 
-KEPT_DAYS: Final = 400
-"""Entries older than that are deleted: a year and what an auditor is late."""
 STEPS_MAX: Final = 1000
 """A page gives up after so many entries, a few milliseconds, with what it has."""
 PAGE_ENTRIES: Final = 500
@@ -89,6 +87,35 @@ class AuditLog(DayStore[AuditEntry]):
                     fresh.pop(0)
                 yield stored, _unpack(item[1])
                 limit = stored
+
+    def has(self, entry: AuditEntry) -> bool:
+        """Whether an entry with that time and index is stored; false if the disk cannot be read."""
+        key = _key(entry)
+        if key in self._waiting or key in self._in_flight:
+            return True
+        try:
+            with self._store.read() as reading:
+                return reading.get(_TABLE, key) is not None
+        except StoreError:
+            return False
+
+    async def scan(self) -> AsyncIterator[AuditEntry | str]:
+        """Yield all that is on disk, oldest first: an entry, or what is wrong with a record."""
+        first = b""
+        while items := await asyncio.to_thread(self._records_from, first):
+            for key, value in items:
+                entry = _unpack(value)
+                if entry is None:
+                    yield f"the record with the key {key.hex()} is corrupted"
+                elif _key(entry) != key:
+                    yield f"the record with the key {key.hex()} belongs to another time or index"
+                else:
+                    yield entry
+            first = items[-1][0] + b"\0"
+
+    def _records_from(self, first: bytes) -> list[tuple[bytes, bytes]]:
+        with self._store.read() as reading:
+            return list(islice(reading.from_key(_TABLE, first), PAGE_ENTRIES))
 
     # For other nodes
 

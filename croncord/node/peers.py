@@ -12,6 +12,7 @@ from yarl import URL
 from croncord.clock import Clock
 from croncord.cluster_clock import ClockReading
 from croncord.domain.audit import AuditEntry
+from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
 from croncord.domain.run import Run, milliseconds
 from croncord.errors import (
@@ -32,6 +33,7 @@ from croncord.vitals import NodeReport, Vitals
 CONNECT_SECONDS: Final = 3.0
 ANSWER_SECONDS: Final = 5.0
 """Without a byte for so long, a call has failed."""
+VERIFY_SECONDS: Final = 600.0
 WORK_SECONDS: Final = 60.0
 """Likewise for calls that make the other node read from its disk."""
 IDLE_SECONDS: Final = 20.0
@@ -55,6 +57,7 @@ _decode_found = msgspec.msgpack.Decoder(SearchAnswer).decode
 _decode_days = msgspec.msgpack.Decoder(dict[str, tuple[int, int]]).decode
 _decode_rows = msgspec.msgpack.Decoder(tuple[Run, ...]).decode
 _decode_entries = msgspec.msgpack.Decoder(tuple[list[AuditEntry], str]).decode
+_decode_chain_report = msgspec.msgpack.Decoder(ChainReport).decode
 _decode_peer_status = msgspec.msgpack.Decoder(PeerStatus).decode
 _decode_offset = msgspec.msgpack.Decoder(int).decode
 
@@ -211,6 +214,17 @@ class HttpPeers:
             bytes_max=ROWS_BYTES_MAX,
         )
         return _decoded(_decode_entries, answer, node_http)
+
+    async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
+        """Have another member verify its audit log. Raises NoLeader, Unreachable."""
+        await self._call(
+            "GET", node_http, "status"
+        )  # a member that hangs must not cost the long timeout
+        body = msgspec.msgpack.encode(anchors)
+        answer = await self._call(
+            "POST", node_http, "audit/verify", body=body, read_seconds=VERIFY_SECONDS
+        )
+        return _decoded(_decode_chain_report, answer, node_http)
 
     async def log_tail_offset(self, node_http: str, key: LogKey, lines: int) -> int:
         """Ask from where that many last lines follow. Raises NotFound, Unreachable."""

@@ -9,9 +9,13 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Any
 
+import msgspec
+
 from croncord.domain.level import LEVEL
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.state.apply import apply
+from croncord.state.audit import audit_entry
+from croncord.state.audit_chain import chained
 from croncord.state.commands import AnyCommand, decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored, encode_image
@@ -104,14 +108,25 @@ class Applier:
                 "and a fixed version will continue from this entry.",
             ) from error
         self._check_level(index)
+        audited = self._with_audit_entry(index, command, outcome)
         self._requests.remember(request_id, encode_outcome(outcome))
         self.advance(index)
         if index % DIGEST_EVERY == 0:
             self._note_digest(index)
-        self._tell(index, command, outcome)
+        self._tell(index, command, audited)
         future = self._waiting.pop(request_id, None)
         if future is not None and not future.done():
             future.set_result(outcome)
+
+    def _with_audit_entry(self, index: int, command: AnyCommand, outcome: Outcome) -> Outcome:
+        try:
+            entry = audit_entry(self.state, index, command, outcome)
+        except Exception:  # noqa: BLE001 - every node fails alike, so the chains stay equal
+            _log.exception("could not create the audit entry of Raft entry %d", index)
+            return outcome
+        if entry is None:
+            return outcome
+        return msgspec.structs.replace(outcome, audit_entry=chained(self.state, entry))
 
     def _check_level(self, index: int) -> None:
         if self.state.level > LEVEL:

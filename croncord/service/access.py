@@ -18,6 +18,7 @@ from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
+from croncord.service.audit_events import AuditEvents
 from croncord.service.caller import Caller
 from croncord.service.passwords import hash_password, is_password, waste_time
 from croncord.service.people import NODES_TOKEN, PeopleService, sha256
@@ -66,12 +67,14 @@ class AccessService:
         self,
         state_client: StateClient,
         people: PeopleService,
+        audit_events: AuditEvents,
         admin_token_sha256: str,
         not_ready: Callable[[], str] = str,
     ) -> None:
         """`not_ready` says why this node may not know yet what the others know."""
         self._state_client = state_client
         self._people = people
+        self._audit_events = audit_events
         self._admin_token_sha256 = admin_token_sha256
         self._not_ready = not_ready
         self._throttle = Throttle(state_client.clock)
@@ -157,7 +160,7 @@ class AccessService:
             _tell_failure(f"user:{name[:128]}", address)
             raise Unauthenticated("incorrect username or password")
         self._throttle.succeeded(guess.key)
-        return self._begin(user, address)
+        return await self._sign_in(user, address, "password")
 
     def browser_mark(self, name: str) -> str:
         """Return what a browser may keep in which that user has signed in."""
@@ -212,7 +215,7 @@ class AccessService:
                     grants=person.grants,
                 )
             )
-        return self._begin(user, address)
+        return await self._sign_in(user, address, f"SSO at {person.account.issuer}")
 
     async def sign_in_token(self, token: str, address: str) -> tuple[Caller, str]:
         """Begin a session with what an API token may; returns who it is and the cookie's value.
@@ -224,7 +227,7 @@ class AccessService:
         except Unauthenticated:
             _tell_failure("token", address)
             raise
-        return self._begin(known, address)
+        return await self._sign_in(known, address, "API token")
 
     def session(self, cookie: str, address: str) -> Caller | None:
         """Return whose session the cookie is, with its CSRF token; None when it is none."""
@@ -323,7 +326,7 @@ class AccessService:
                 "this link is not associated with a user or API token",
                 hint="Create a new link on this node.",
             )
-        return self._begin(maker, address)
+        return await self._sign_in(maker, address, "sign-in link")
 
     async def set_up(
         self, secret: str, name: str, password: str, address: str
@@ -337,7 +340,7 @@ class AccessService:
         await self._state_client.propose(
             lambda at: PutUser(at=at, by="link:setup", user=user, expect_new=True)
         )
-        return self._begin(user, address)
+        return await self._sign_in(user, address, "setup link")
 
     def _link_maker(self, secret: str) -> User | Token | None:
         """Return who made a link, None for a node. Raises NotFound when they could not make it now."""
@@ -369,6 +372,11 @@ class AccessService:
         if not key:
             raise NotReady("the cluster is still being set up", hint="Try again in a few seconds.")
         return key
+
+    async def _sign_in(self, holder: User | Token, address: str, method: str) -> tuple[Caller, str]:
+        caller, cookie = self._begin(holder, address)
+        await self._audit_events.record(caller, "session.start", caller.name, f"with {method}")
+        return caller, cookie
 
     def _begin(self, holder: User | Token, address: str) -> tuple[Caller, str]:
         key = self._session_key()

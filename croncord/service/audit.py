@@ -7,7 +7,7 @@ is limited to some jobs also without the reasons of refusals, which may name oth
 from collections.abc import AsyncGenerator
 
 from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.preview import iso_utc
+from croncord.domain.audit_json import DONE, entry_json
 from croncord.pacing import checkpoint
 from croncord.ports import AuditTrail
 from croncord.service.caller import Caller
@@ -69,21 +69,15 @@ def _sees(agreed: ClusterState, caller: Caller, entry: AuditEntry) -> bool:
 
 
 def _json(caller: Caller, entry: AuditEntry) -> Json:
-    return {
-        "index": entry.index,
-        "at": iso_utc(entry.at),
-        "by": entry.by,
-        "from": entry.address if caller.may("admin") else "",
-        "action": entry.action,
-        "subject": entry.subject,
-        "detail": entry.detail,
-        "outcome": _outcome(caller, entry),
-    }
+    if caller.may("admin"):
+        return entry_json(entry)
+    # With the hash, the hidden fields could be guessed.
+    return entry_json(entry) | {"from": "", "outcome": _outcome(caller, entry), "chain": None}
 
 
 def _outcome(caller: Caller, entry: AuditEntry) -> str:
     if not entry.outcome:
-        return "done"
+        return DONE
     return (
         "reason hidden because it may name jobs that you cannot access"
         if caller.is_limited

@@ -17,6 +17,7 @@ import msgspec
 
 from croncord import __version__
 from croncord.domain.audit import AuditEntry, AuditFilter
+from croncord.domain.audit_chain import ChainHead
 from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiece
 from croncord.domain.model import Value
 from croncord.domain.run import FILES_FROM, Run, milliseconds
@@ -44,6 +45,13 @@ class BackupOrder(Value, frozen=True, kw_only=True):
     """The rows of all runs that ended, and the audit trail."""
     output: bool = False
     """What the runs printed; the rows too, without which nobody would find it."""
+
+    @property
+    def contents(self) -> str:
+        """What the backup contains, for the audit log."""
+        if self.output:
+            return "state, run history, audit log, logs and artifacts"
+        return "state, run history and audit log" if self.ledger else "state"
 
 
 class BackupService:
@@ -116,7 +124,7 @@ class BackupService:
         if header.ledger:
             async for rows in self._pages():
                 yield await _framed(writer, "rows", msgspec.msgpack.encode(rows), len(rows))
-            async for entries in self._entries():
+            async for entries in self._entries(copy.audit_head):
                 body = msgspec.msgpack.encode(entries)
                 yield await _framed(writer, "audit", body, len(entries))
         yield writer.end()
@@ -134,12 +142,14 @@ class BackupService:
             for row in rows:
                 yield row
 
-    async def _entries(self) -> AsyncIterator[list[AuditEntry]]:
-        before = ""
+    async def _entries(self, head: ChainHead | None) -> AsyncIterator[list[AuditEntry]]:
+        """Yield the entries up to the head of the state: a restore continues the chain from there."""
+        before, last = "", head.sequence if head else 0
         while self._audit is not None:
             entries, before = self._audit.page(
                 AuditFilter(), limit=_ENTRIES_PER_FRAME, before=before
             )
+            entries = [it for it in entries if not it.chain or it.chain.sequence <= last]
             if entries:
                 yield entries
             if not before:

@@ -17,6 +17,7 @@ from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.frames import STDOUT, encode_frame, encode_gap
 from croncord.ports import LogKey, RunLogs
 from croncord.run_files import FullFrames
+from croncord.service.audit_events import PING_REPEAT_SECONDS, AuditEvents
 from croncord.service.job_addresses import JobAddressService
 from croncord.service.people import sha256
 from croncord.service.state_client import StateClient, caller_check
@@ -49,10 +50,16 @@ class PingService:
     """Records the pings that are sent to ping URLs, and stores their bodies as logs."""
 
     def __init__(
-        self, state_client: StateClient, addresses: JobAddressService, logs: RunLogs, name: str
+        self,
+        state_client: StateClient,
+        addresses: JobAddressService,
+        audit_events: AuditEvents,
+        logs: RunLogs,
+        name: str,
     ) -> None:
         self._state_client = state_client
         self._addresses = addresses
+        self._audit_events = audit_events
         self._logs = logs
         self._name = name
 
@@ -72,12 +79,12 @@ class PingService:
         """
         address = await self._addresses.find(job_id, key, remote, "report")
         kind, exit_code = _parse_event(event)
-        by = self._addresses.caller_of(job_id, address, remote).name
+        caller = self._addresses.caller_of(job_id, address, remote)
         data, dropped_bytes = await read_body()
         data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
         ping = RecordPing(
             at=self._state_client.now(),
-            by=by,
+            by=caller.name,
             job_id=job_id,
             address_id=address.id,
             event=kind,
@@ -90,6 +97,15 @@ class PingService:
         run = await self._record(address, ping)
         if run is not None and (messages or data):
             await self._store_log(run, _frames(messages, data, dropped_bytes))
+        if run is not None:
+            await self._audit_events.record(
+                caller,
+                "job.ping",
+                f"job:{run.job}",
+                f"reported {kind}",
+                job_id=job_id,
+                once_in_seconds=PING_REPEAT_SECONDS,
+            )
 
     async def _record(self, address: JobAddress, ping: RecordPing) -> Run | None:
         """Commit a ping. Returns the record of the run that it ended, if that can have a log."""

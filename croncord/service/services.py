@@ -8,8 +8,11 @@ from croncord.join_messages import Invitations
 from croncord.peer_status import PeerAnswer
 from croncord.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
 from croncord.service.access import AccessService
+from croncord.service.admission import AdmissionService
 from croncord.service.approvals import ApprovalService
 from croncord.service.audit import AuditService
+from croncord.service.audit_events import AuditEvents
+from croncord.service.audit_verify import AuditVerifier
 from croncord.service.backfills import BackfillService
 from croncord.service.backup import BackupService
 from croncord.service.calendar_feeds import CalendarFeeds
@@ -42,6 +45,7 @@ from croncord.service.state_client import StateClient
 from croncord.service.timeline import TimelineService
 from croncord.service.trials import TrialService
 from croncord.service.why import WhyService
+from croncord.service.worker_keys import WorkerKeys
 from croncord.state.port import Replica
 from croncord.vitals import NodeReport
 
@@ -81,10 +85,12 @@ class Services:
         self.logs = logs
         self._events = EventFeed(replica)
         self.audit = AuditService(state_client, audit)
+        self.audit_events = AuditEvents(state_client)
+        self.audit_verifier = AuditVerifier(state_client, name, audit, peers)
         self.people = PeopleService(state_client)
         self.cluster = ClusterService(state_client, name, node_reports, peers, peer_answers)
         self.access = AccessService(
-            state_client, self.people, admin_token_sha256, self.cluster.not_ready
+            state_client, self.people, self.audit_events, admin_token_sha256, self.cluster.not_ready
         )
         self.provider_sign_in = ProviderSignIn(state_client, self.access, provider)
         self.level = LevelService(state_client)
@@ -93,6 +99,8 @@ class Services:
         )
         self.drills = DrillService(state_client, name, peers, freeze)
         self.membership = MembershipService(state_client, name, invitations, authority)
+        keys = WorkerKeys(replica, vault, state_client.now) if vault else None
+        self.admission = AdmissionService(state_client, invitations, keys, authority)
         given_files = GivenFilesService(state_client, logs, name)
         patterns = PatternChecker()
         self.runs = RunService(
@@ -124,7 +132,7 @@ class Services:
         self.addresses = JobAddressService(
             state_client, self.access, self.jobs, self.runs, self.flows
         )
-        self.pings = PingService(state_client, self.addresses, logs, name)
+        self.pings = PingService(state_client, self.addresses, self.audit_events, logs, name)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)
         reader = CalendarReader()

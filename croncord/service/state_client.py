@@ -16,6 +16,7 @@ from typing import Any, Final, ParamSpec, TypeVar
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.domain.audit import ADMIN_TOKEN_ACTOR
 from croncord.errors import (
     Conflict,
     CronCordError,
@@ -105,6 +106,11 @@ class StateClient:
         status = self.replica.status()
         return status.leader if status.has_quorum or status.leader != status.name else None
 
+    def admin_token_of(self, by: str) -> str:
+        """Return this node's name if `by` is its local admin token and commands can say so."""
+        is_named = by == ADMIN_TOKEN_ACTOR and self.state.level >= 4
+        return self.replica.status().name if is_named else ""
+
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
         """Return the state to answer from: up to date, or the own copy when nothing leads.
 
@@ -150,7 +156,12 @@ class StateClient:
                 if not (still_leads or self._has_just_read()):
                     await self.replica.barrier()
                 _check_caller()
-            command = msgspec.structs.replace(build(self.now()), address=caller_address.get())
+            command = build(self.now())
+            command = msgspec.structs.replace(
+                command,
+                address=caller_address.get(),
+                admin_token_of=self.admin_token_of(command.by),
+            )
             require_replicable(command)
             request_id = None if request is None else self._request_id(request)
             try:

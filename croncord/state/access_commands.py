@@ -154,8 +154,20 @@ class UseLink(Command, frozen=True, kw_only=True, tag="UseLink"):
     sha256: str
 
 
+class RecordEvent(Command, frozen=True, kw_only=True, tag="RecordEvent"):
+    """Add an audit entry for an event that changes nothing, such as a sign-in or a download."""
+
+    needs_level = 4
+
+    action: str
+    subject: str
+    job_id: str = ""
+    detail: str = ""
+
+
 AccessCommand = (
-    PutSecret
+    RecordEvent
+    | PutSecret
     | DeleteSecret
     | Reseal
     | PutToken

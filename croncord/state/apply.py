@@ -115,6 +115,7 @@ HANDLERS: MappingProxyType[type, Handler] = MappingProxyType(
         access_commands.EndAllSessions: access_apply.end_all_sessions,
         access_commands.PutLink: access_apply.put_link,
         access_commands.UseLink: access_apply.use_link,
+        access_commands.RecordEvent: lambda _state, _command: Outcome(),
         notify_commands.PutChannel: notify_apply.put_channel,
         notify_commands.DeleteChannel: notify_apply.delete_channel,
         notify_commands.SetNotifySettings: notify_apply.set_notify_settings,

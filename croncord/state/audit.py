@@ -21,6 +21,7 @@ from croncord.state import access_commands as a
 from croncord.state import commands as c
 from croncord.state import notify_commands as n
 from croncord.state import worker_commands as w
+from croncord.state.audit_values import run_inputs, trial_access
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.command import LeaderCommand
 from croncord.state.flow_commands import ContinueFlow
@@ -31,6 +32,11 @@ from croncord.state.trial_commands import TryJob
 
 DIGEST_CHARACTERS: Final = 12
 _TEXT_MAX: Final = 200
+_DETAIL_MAX: Final = 12_000
+"""From feature level 4 on: room for all parameters of a run."""
+_ESCAPED_CHARACTER: Final = re.compile(
+    r"\\(?:u(?!d[89a-f])([0-9a-f]{4})|U(000[1-9a-f][0-9a-f]{4}))"
+)
 _MACHINERY = (
     LeaderCommand,
     c.ReportRun,
@@ -75,6 +81,8 @@ def audit_entry(
     if outcome.value is False and isinstance(command, w.ConfirmWorkerKey | w.ReportRetiredKey):
         return None
     told = tell(state, command, outcome)
+    token = f"admin token of {command.admin_token_of}" if command.admin_token_of else ""
+    detail = "; ".join(filter(None, (token, told.detail)))
     return AuditEntry(
         index=index,
         at=command.at,
@@ -83,9 +91,19 @@ def audit_entry(
         action=told.action,
         subject=told.subject,
         job_id=told.job_id,
-        detail=_short(told.detail, 4 * _TEXT_MAX),
-        outcome="" if outcome.refusal is None else _short(outcome.refusal.message),
+        detail=_short(detail, _DETAIL_MAX if state.level >= 4 else 4 * _TEXT_MAX),
+        outcome="" if outcome.refusal is None else _reason(state, outcome.refusal.message),
     )
+
+
+def _reason(state: ClusterState, message: str) -> str:
+    """Return a refusal's text, which the hash chain needs to be the same on every version of Python.
+
+    `repr` escapes the characters that the Unicode tables of its version do not know.
+    """
+    if state.level >= 4:
+        message = _ESCAPED_CHARACTER.sub(lambda found: chr(int(found[1] or found[2], 16)), message)
+    return _short(message)
 
 
 def _job(state: ClusterState, job_id: str, action: str, detail: str = "") -> _Told:
@@ -140,20 +158,25 @@ def _trigger(state: ClusterState, command: c.TriggerRun, _outcome: Outcome) -> _
     names = ", ".join(sorted(given))
     told = [f"run {command.run_id}", f"on {command.node}" if command.node else ""]
     told.append(f"at {iso_utc(command.run_at)}" if command.run_at else "")
-    told.append(f"with {names}" if names else "")
+    inputs = run_inputs(state.jobs.get(command.job_id), command)
+    told.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
     return _job(state, command.job_id, "job.run", "; ".join(filter(None, told)))
 
 
 def _repeat(state: ClusterState, command: ContinueFlow, _outcome: Outcome) -> _Told:
+    inputs = run_inputs(state.jobs.get(command.job_id), command) if state.level >= 4 else ""
+    inputs = inputs and f"; {inputs}"
     if command.rerun_id:
-        detail = f"run {command.rerun_id}; rerun of run {command.failed_run}"
+        detail = f"run {command.rerun_id}; rerun of run {command.failed_run}{inputs}"
         return _job(state, command.job_id, "job.run", detail)
-    return _job(state, command.job_id, "run.continue", f"from run {command.failed_run}")
+    return _job(state, command.job_id, "run.continue", f"from run {command.failed_run}{inputs}")
 
 
-def _try_job(_state: ClusterState, command: TryJob, _outcome: Outcome) -> _Told:
+def _try_job(state: ClusterState, command: TryJob, _outcome: Outcome) -> _Told:
     digest = script_sha256(command.spec.script)[:DIGEST_CHARACTERS]
     detail = f"run {command.run_id}; script {digest}"
+    if state.level >= 4:
+        detail += f"; {trial_access(command.spec)}"
     return _Told("job.try", f"job:{command.spec.name}", detail, command.job_id)
 
 
@@ -390,6 +413,7 @@ _TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
         a.EndSessions: lambda _s, m, _: _Told("session.end-all", f"user:{m.name}"),
         a.EndAllSessions: lambda _s, _m, _: _Told("session.end-all", "cluster"),
         a.PutLink: lambda _s, m, _: _Told("link.create", f"link:{m.link.purpose}"),
+        a.RecordEvent: lambda _s, m, _: _Told(m.action, m.subject, m.detail, m.job_id),
         a.UseLink: lambda _s, _m, _: _Told("link.use", "link"),
         n.PutChannel: lambda _s, m, _: _Told(
             "channel.put", f"channel:{m.channel.name}", f"{m.channel.kind} {m.channel.shown}"

@@ -1,10 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What all commands have in common."""
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 import msgspec
 
+from croncord.domain.level import since
 from croncord.domain.model import Instant
 
 
@@ -22,6 +23,8 @@ class Command(
     """Who asked: `user:ada`, `token:deploy`, `node:n1`, or empty for the cluster itself."""
     address: str = ""
     """Where the request came from, for the audit trail; empty when it was no request."""
+    admin_token_of: Annotated[str, since(4)] = ""
+    """The node whose local admin token made the request, for the audit log."""
 
 
 class Part(

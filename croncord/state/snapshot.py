@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from croncord.domain.audit_chain import ChainHead
 from croncord.domain.credentials import JobAddress, Link, Secret, Token, User
 from croncord.domain.external_runs import ExternalRuns
 from croncord.domain.job_result import JobResult
@@ -33,6 +34,7 @@ class StateCopy(
     term: int
     fence: int
     level: int = 1
+    audit_head: ChainHead | None = None
     jobs: dict[str, Job]
     versions: dict[str, tuple[Job, ...]]
     open_runs: dict[str, Run]
@@ -68,7 +70,7 @@ class StateCopy(
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateCopy)
-_SCALARS = ("cluster_id", "session_key", "paused", "term", "fence", "level")
+_SCALARS = ("cluster_id", "session_key", "paused", "term", "fence", "level", "audit_head")
 
 
 def copy_state(state: ClusterState) -> StateCopy:

@@ -15,6 +15,8 @@ from typing import Any, TypeVar
 import msgspec
 from sortedcontainers import SortedDict, SortedList
 
+from croncord.domain.audit import AuditEntry
+from croncord.domain.audit_chain import ChainHead
 from croncord.domain.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.locks import has_room, name_and_places
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
@@ -49,6 +51,8 @@ class Outcome(msgspec.Struct, frozen=True):
     refusal: Refusal | None = None
     rows: tuple[Run, ...] = ()
     old_message: str = ""
+    audit_entry: AuditEntry | None = None
+    """Set for the replica's listeners, if the command has an entry."""
 
 
 def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:
@@ -70,6 +74,8 @@ class ClusterState(RecentRuns):
         """Newest term a leader's decision was accepted from."""
         self.fence = 0
         """Grows with every launch decision."""
+        self.audit_head: ChainHead | None = None
+        """Moved by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
         self.jobs: Table[Job] = Table()
         self.versions: Table[tuple[Job, ...]] = Table()
         """Definitions as they were: the last 20 and those that open runs need, oldest first."""

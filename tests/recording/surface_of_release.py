@@ -76,7 +76,8 @@ def _below(parser: argparse.ArgumentParser, name: str) -> Iterator[tuple[str, Js
         if isinstance(action, argparse._SubParsersAction):
             for word, each in action.choices.items():
                 yield from _below(each, f"{name} {word}")
-            return
+            if action.required or not parser.get_default("handler"):
+                return
     yield name, _arguments(parser)
 
 

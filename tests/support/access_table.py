@@ -161,6 +161,7 @@ ROWS = (
         POST /api/v1/cluster/release-level
         POST /api/v1/cluster/transfer-leader
         POST /api/v1/cluster/backup
+        GET /api/v1/audit/verify
         POST /api/v1/cluster/join-token
         DELETE /api/v1/nodes/{name}
         POST /api/v1/nodes/{name}/drain

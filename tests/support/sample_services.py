@@ -10,6 +10,7 @@ from datetime import timedelta
 from pathlib import Path
 
 from croncord.clock import SystemClock
+from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.credentials import User
 from croncord.domain.level import LEVEL
 from croncord.domain.lifecycle import RunState
@@ -26,7 +27,6 @@ from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services, notifications
 from croncord.service.passwords import Cost, hash_password
 from croncord.state.access_commands import PutToken, PutUser
-from croncord.state.audit import audit_entry
 from croncord.state.commands import (
     Assignment,
     AssignRuns,
@@ -103,7 +103,7 @@ class Office:
         replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")
         office = cls(replica, ledger, logs, clock, peers, audit, provider)
-        replica.subscribe(office.note_change)
+        replica.subscribe(AuditWriter(audit, "n1", prints=False))
         now = clock.now()
         await office.do(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))
         for known, level in ((1, 2), (LEVEL, LEVEL)):  # nodes tell theirs from level 2 on
@@ -128,10 +128,6 @@ class Office:
         await self.logs.stop()
         await self.ledger.stop()
         await self.audit.stop()
-
-    def note_change(self, index, command, outcome):
-        entry = audit_entry(self.replica.state, index, command, outcome)
-        self.audit.put([entry] if entry else [])
 
     async def do(self, command):
         outcome = await self.replica.propose(command)

@@ -2,6 +2,8 @@
 
 import csv
 import io
+import json
+import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from datetime import datetime
@@ -11,13 +13,18 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.audit import AuditFilter
+from croncord.domain.audit_check import parse_anchor
 from croncord.domain.model import Value
+from croncord.printable import printable
+from croncord.service.audit_verify import Verification
 from croncord.service.views import Json, Time, View
 from croncord.web.api.endpoint import Call, Endpoint, json_answer
 from croncord.web.stream import send_bytes
 
 NDJSON, CSV = "application/x-ndjson", "text/csv"
 COLUMNS = ("index", "at", "by", "from", "action", "subject", "detail", "outcome")
+_BEFORE_FORMULA = re.compile(r'(^|;)(?=[ "]*[-=+@])')
+"""In many locales, a spreadsheet also starts a new cell at a semicolon."""
 
 
 class AuditQuery(Value, frozen=True, kw_only=True):
@@ -39,8 +46,26 @@ class AuditQuery(Value, frozen=True, kw_only=True):
     """`ndjson` and `csv` give all entries at once; so does an `Accept` header with their type."""
 
 
+class VerifyQuery(Value, frozen=True, kw_only=True):
+    """Anchors from earlier verifications, which the audit log must still contain."""
+
+    anchor: tuple[str, ...] = ()
+
+
+class ChainView(View, frozen=True, kw_only=True):
+    """An entry's place in the hash chain. `previous` is the hash of the entry before it."""
+
+    sequence: int
+    previous: str
+    previous_at: Time
+    hash: str
+
+
 class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
-    """An audit log entry. `outcome` is `done`, or the reason why the change was rejected."""
+    """An audit log entry. `outcome` is `done`, or the reason why the change was rejected.
+
+    `chain` is null for entries from before feature level 4, and for callers that are not admins.
+    """
 
     index: int
     at: Time
@@ -52,6 +77,8 @@ class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
     detail: str
     outcome: str
     """`done`, or why it was refused."""
+    job_id: str
+    chain: ChainView | None
 
 
 class AuditPage(View, frozen=True, kw_only=True):
@@ -77,6 +104,10 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
     kind = query.format or _accepted(call.request)
     if kind in ("ndjson", "csv"):
         call.caller.require("viewer")
+        filters = msgspec.structs.asdict(where).items()
+        detail = "; ".join((kind, *(f"{name} {str(it)[:200]}" for name, it in filters if it)))
+        if call.request.method != "HEAD":
+            await call.services.audit_events.record(call.caller, "audit.export", "cluster", detail)
         entries = call.services.audit.all(call.caller, where)
         headers = {
             "Content-Type": NDJSON if kind == "ndjson" else f"{CSV}; charset=utf-8",
@@ -90,6 +121,12 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
     return json_answer(page)
 
 
+async def verify(call: Call[VerifyQuery]) -> web.Response:
+    """GET /audit/verify."""
+    anchors = [parse_anchor(text) for text in call.query.anchor]
+    return json_answer(await call.services.audit_verifier.verify(call.caller, anchors))
+
+
 def _accepted(request: web.Request) -> str:
     accept = request.headers.get("Accept", "")
     return "ndjson" if NDJSON in accept else "csv" if CSV in accept else ""
@@ -98,7 +135,7 @@ def _accepted(request: web.Request) -> str:
 async def _ndjson(entries: AsyncGenerator[Json, None]) -> AsyncIterator[bytes]:
     async with aclosing(entries):
         async for entry in entries:
-            yield msgspec.json.encode(entry) + b"\n"
+            yield json.dumps(entry, separators=(",", ":")).encode() + b"\n"  # ASCII only
 
 
 async def _csv(entries: AsyncGenerator[Json, None]) -> AsyncIterator[bytes]:
@@ -115,8 +152,8 @@ def _row(cells: tuple[str, ...] | list[str]) -> bytes:
 
 
 def _cell(text: str) -> str:
-    """Keep a spreadsheet from taking the text for a formula."""
-    return f"'{text}" if text.startswith(("=", "+", "-", "@", "\t", "\r")) else text
+    """Keep a spreadsheet from taking the text for a formula, and a terminal from obeying it."""
+    return _BEFORE_FORMULA.sub(r"\1'", printable(text))
 
 
 ENDPOINTS = (
@@ -128,5 +165,14 @@ ENDPOINTS = (
         query=AuditQuery,
         answer=AuditPage,
         media=(NDJSON, CSV),
+    ),
+    Endpoint(
+        method="GET",
+        path="/api/v1/audit/verify",
+        handler=verify,
+        summary="Verify the hash chain of the audit log on every member",
+        role="admin",
+        query=VerifyQuery,
+        answer=Verification,
     ),
 )

@@ -55,6 +55,9 @@ async def backup(call: Call[NoQuery]) -> web.StreamResponse:
     """POST /cluster/backup."""
     order = await call.body(BackupOrder, optional=True)
     pieces = await call.services.backup.begin(call.caller, order)
+    await call.services.audit_events.record(
+        call.caller, "cluster.backup", "cluster", order.contents
+    )
     headers = {
         "Content-Type": "application/octet-stream",
         "Content-Disposition": 'attachment; filename="croncord.backup"',

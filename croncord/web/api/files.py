@@ -55,6 +55,9 @@ async def download(call: Call[FilesQuery]) -> web.StreamResponse:
         await response.prepare(call.request)
         return response
     pieces = await when_begun(stored.contents(file, at))
+    attempt = run["attempt"] if call.query.attempt is None else call.query.attempt
+    what = f"artifact {file.name} of attempt {attempt}" if attempt else f"input file {file.name}"
+    await call.services.audit_events.record_download(call.caller, run, what)
     return await send_bytes(
         call.request,
         response,

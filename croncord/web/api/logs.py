@@ -46,6 +46,9 @@ async def log(call: Call[LogQuery]) -> web.StreamResponse:
         stream=query.stream or None,
         stale=bool(query.stale),
     )
+    if call.request.method != "HEAD":
+        what = f"log of attempt {output.key.attempt}"
+        await call.services.audit_events.record_download(call.caller, output.run, what)
     if "text/event-stream" in call.request.headers.get("Accept", ""):
         return await _events(call, output)
     return await _raw(call, output)

@@ -27,6 +27,7 @@ NOUNS = (
     "node",
     "cluster",
     "view",
+    "audit",
 )
 
 

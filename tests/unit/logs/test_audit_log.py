@@ -9,7 +9,7 @@ from sample_services import fast_directory
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.domain.audit import AuditEntry, AuditFilter
+from croncord.domain.audit import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
 from croncord.logs import audit_log
 from croncord.logs.audit_fill import AuditFiller
@@ -125,7 +125,7 @@ async def test_entries_go_when_they_are_older_than_a_year_and_a_bit(trail, monke
     trail.put([entry(n) for n in range(5)])
     trail.put([entry(5 + 24 * 60)])
     await trail.flush()
-    clock = ManualClock(START + timedelta(days=audit_log.KEPT_DAYS, hours=1))
+    clock = ManualClock(START + timedelta(days=KEPT_DAYS, hours=1))
     sweeping = asyncio.create_task(trail.sweep(clock))
     await eventually(lambda: clock._sleepers, "the pause after the first sweep")
     sweeping.cancel()

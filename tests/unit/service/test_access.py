@@ -447,7 +447,7 @@ async def test_a_token_that_may_only_read_changes_no_password(office):
 async def test_before_there_is_a_cluster_nobody_is_refused_for_good():
     replica = SoloReplica("n1")
     await replica.start()
-    access = AccessService(StateClient(replica, SystemClock()), None, "", lambda: "no leader")
+    access = AccessService(StateClient(replica, SystemClock()), None, None, "", lambda: "no leader")
     for _ in range(9):  # and no wrong password is counted
         with pytest.raises(NotReady):
             await access.sign_in("ada", PASSWORD, "")

@@ -16,7 +16,9 @@ async def test_a_session_of_the_node_s_own_token_ends_when_the_file_is_replaced(
     access = office.services.access
     _, cookie = await access.sign_in_token(ADMIN_TOKEN, HERE)
     assert access.session(cookie, HERE).may("admin")
-    replaced = AccessService(access._state_client, office.services.people, "0" * 64)
+    replaced = AccessService(
+        access._state_client, office.services.people, office.services.audit_events, "0" * 64
+    )
     assert replaced.session(cookie, HERE) is None
 
 

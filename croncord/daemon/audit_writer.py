@@ -1,0 +1,34 @@
+"""Stores the audit entry of each applied command, and optionally prints it for syslog."""
+
+import json
+import os
+import sys
+
+from croncord.daemon.daemon_log import is_journal
+from croncord.domain.audit_json import entry_json
+from croncord.logs.audit_log import AuditLog
+from croncord.state.commands import AnyCommand
+from croncord.state.state import Outcome
+
+_INFO_PRIORITY = "<6>"
+
+
+class AuditWriter:
+    """A listener of the replica."""
+
+    def __init__(self, audit: AuditLog, node: str, *, prints: bool) -> None:
+        self._audit = audit
+        self._node = node
+        self._prints = prints
+        self._prefix = _INFO_PRIORITY if is_journal(2, os.environ) else ""
+
+    def __call__(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+        """Store the entry. A restart applies commands again; their entries are not printed again."""
+        entry = outcome.audit_entry
+        if entry is None:
+            return
+        is_printed = self._prints and not self._audit.has(entry)
+        self._audit.put([entry])
+        if is_printed:
+            line = json.dumps({"logger": "croncord.audit", "node": self._node, **entry_json(entry)})
+            sys.stderr.write(f"{self._prefix}{line}\n")
