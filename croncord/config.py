@@ -28,12 +28,28 @@ from croncord.domain.model import LogLevel, Name, NodeRole
 from croncord.domain.public_address import wrong_public_url
 from croncord.errors import ConfigError, Invalid
 from croncord.node_identity import KnownPlace, unknown_place
+from croncord.security_policy import (
+    PING_RATE_LIMIT,
+    TOKEN_AGE_DAYS_MAX,
+    WEBHOOK_RATE_LIMIT,
+    SecurityPolicy,
+    is_host_pattern,
+)
 from croncord.text_files import pasted_signs, read_text
 from croncord.typed_text import pairs_in
 
 SECRET_CHARACTERS_MIN = 16
 _WEB = ("http://", "https://")
-_LISTS = ("peer", "join", "label", "trusted_proxies", "notify_command", "oidc_scope", "oidc_group")
+_LISTS = (
+    "peer",
+    "join",
+    "label",
+    "trusted_proxies",
+    "notify_command",
+    "notify_allowed_hosts",
+    "oidc_scope",
+    "oidc_group",
+)
 
 
 class Peer(msgspec.Struct, frozen=True):
@@ -99,6 +115,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """GROUP=ROLE or GROUP=ROLE:TAG,TAG of each group that may do something here."""
     oidc_default_role: Role | Literal["none"] = "none"
     """Role of everybody who signs in there; `none` refuses who is in no group above."""
+    webhook_rate_limit: int = WEBHOOK_RATE_LIMIT
+    ping_rate_limit: int = PING_RATE_LIMIT
+    token_max_age_days: int = 0
+    password_sign_in: bool = True
+    notify_allowed_hosts: tuple[str, ...] = ()
     log_level: LogLevel = "info"
     log_format: Literal["text", "json"] = "text"
     log_audit_entries: bool = False
@@ -137,6 +158,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def notify_commands(self) -> dict[str, str]:
         """Programs that notices may be given to, by name."""
         return dict(split_pair(text, "notify_command") for text in self.notify_command)
+
+    @property
+    def security_policy(self) -> SecurityPolicy:
+        """The limits on callers, credentials and notification targets."""
+        return msgspec.convert(self, SecurityPolicy, from_attributes=True)
 
     @property
     def group_roles(self) -> tuple[GroupRole, ...]:
@@ -369,6 +395,22 @@ def check(settings: Settings) -> None:
             hint="Example: page=/usr/local/bin/page-oncall",
         )
     _check_counts(settings)
+    _check_security_policy(settings.security_policy)
+
+
+def _check_security_policy(policy: SecurityPolicy) -> None:
+    for name, maximum in (
+        ("webhook_rate_limit", 10**9),
+        ("ping_rate_limit", 10**9),
+        ("token_max_age_days", TOKEN_AGE_DAYS_MAX),
+    ):
+        if not 0 <= (value := getattr(policy, name)) <= maximum:
+            raise ConfigError(f"{name} is {value}, but must be 0 (no limit) to {maximum:,}")
+    if wrong := [it for it in policy.notify_allowed_hosts if not is_host_pattern(it)]:
+        raise ConfigError(
+            f"notify_allowed_hosts: {wrong[0]!r} is not a host name or IP address",
+            hint="Omit the scheme, port and path. Examples: hooks.slack.com, *.example.com",
+        )
 
 
 def _check_counts(settings: Settings) -> None:

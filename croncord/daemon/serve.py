@@ -24,6 +24,7 @@ from croncord.domain.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved
 from croncord.node.own_process import raise_open_files
+from croncord.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """With Python's 700 what a crowd of runs holds for some seconds is looked through again and again."""
@@ -181,6 +182,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         help="program that notification channels may run on this node; repeatable",
     )
     _add_oidc_options(parser)
+    _add_security_options(parser)
     add(
         "--max-runs",
         type=int,
@@ -211,6 +213,42 @@ def add_parser(nouns: Nouns[Any]) -> None:
         action="store_true",
         help="print a systemd unit and exit; the unit runs this command line as the current user, in the "
         "current directory",
+    )
+
+
+def _add_security_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("limits and credentials").add_argument
+    for name, what, default in (
+        ("webhook", "webhook", WEBHOOK_RATE_LIMIT),
+        ("ping", "ping URL", PING_RATE_LIMIT),
+    ):
+        add(
+            f"--{name}-rate-limit",
+            type=int,
+            metavar="N",
+            help=f"requests per minute that this node accepts for each {what}; 0 means no limit "
+            f"(default: {default})",
+        )
+    add(
+        "--token-max-age-days",
+        type=int,
+        metavar="DAYS",
+        help="reject API tokens, including existing ones, this long after they were created or "
+        "rotated (default: 0, no limit)",
+    )
+    add(
+        "--password-sign-in",
+        action=argparse.BooleanOptionalAction,
+        help="whether users can sign in with a password; single sign-on and API tokens are not "
+        "affected (default: on)",
+    )
+    add(
+        "--notify-allowed-host",
+        action="append",
+        dest="notify_allowed_hosts",
+        metavar="HOST",
+        help="host that notifications may be sent to, such as hooks.slack.com or *.example.com; "
+        "repeatable (default: any host)",
     )
 
 

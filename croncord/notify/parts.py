@@ -26,7 +26,9 @@ def notify_parts(
 ) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
     """Yield what is to run in the background, by name."""
     name = settings.name
-    sinks = Senders(node=name, vault=vault, commands=settings.notify_commands)
+    sinks = Senders(
+        node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
+    )
     on_stop(sinks.close)
     yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=sinks.send).run()
     yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run()
