@@ -88,6 +88,8 @@ class Token(Value, frozen=True, kw_only=True):
     prefix: str = ""
     """The first characters of the key, to tell it from others."""
     rotated_at: datetime | None = None
+    last_used_on: Annotated[str, since(4)] = ""
+    """The last day (UTC) on which it was used, as YYYY-MM-DD; empty if no use was recorded."""
     owners: Annotated[tuple[str, ...], since(4)] = ()
     """Whom it counts as in approvals; see `croncord.state.accounts.owners_of`."""
 
@@ -114,6 +116,8 @@ class JobAddress(Value, frozen=True, kw_only=True):
     """Whether pauses, calendars and the job's start and end dates stop this webhook."""
     repository: Annotated[RepositoryHook | None, since(4)] = None
     """Set for a webhook that receives GitHub or GitLab events."""
+    throttled_at: Annotated[Instant | None, since(4)] = None
+    """When the rate limit last rejected a request; updated at most once an hour."""
 
 
 class Account(Value, frozen=True, kw_only=True):

@@ -66,6 +66,26 @@ class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
     prefix: str = ""
 
 
+class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
+    """Record that an API token was used on a day (UTC, as YYYY-MM-DD)."""
+
+    needs_level = 4
+
+    token_id: str
+    day: str
+
+
+class RecordThrottling(Command, frozen=True, kw_only=True, tag="RecordThrottling"):
+    """Record that the rate limit rejected a request to a webhook or ping URL, and send an alert."""
+
+    needs_level = 4
+
+    job_id: str
+    address_id: str
+    limit: int
+    """Requests per minute."""
+
+
 class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
     """Give a job a secret address."""
 
@@ -173,6 +193,8 @@ AccessCommand = (
     | PutToken
     | RevokeToken
     | RotateToken
+    | RecordTokenUse
+    | RecordThrottling
     | PutJobAddress
     | WithdrawJobAddress
     | PutUser
