@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -18,8 +19,10 @@ from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
+from croncord.security_policy import SecurityPolicy
 from croncord.service.audit_events import AuditEvents
 from croncord.service.caller import Caller
+from croncord.service.password_attempts import PasswordAttempts
 from croncord.service.passwords import hash_password, is_password, waste_time
 from croncord.service.people import NODES_TOKEN, PeopleService, sha256
 from croncord.service.sessions import (
@@ -37,6 +40,7 @@ from croncord.service.sessions import (
 )
 from croncord.service.state_client import StateClient
 from croncord.service.throttle import Throttle, browser_mark, guess_of
+from croncord.service.token_usage import TokenUsage
 from croncord.service.views import Json
 from croncord.state.access_commands import (
     AdmitUser,
@@ -70,6 +74,8 @@ class AccessService:
         audit_events: AuditEvents,
         admin_token_sha256: str,
         not_ready: Callable[[], str] = str,
+        *,
+        policy: SecurityPolicy,
     ) -> None:
         """`not_ready` says why this node may not know yet what the others know."""
         self._state_client = state_client
@@ -77,7 +83,10 @@ class AccessService:
         self._audit_events = audit_events
         self._admin_token_sha256 = admin_token_sha256
         self._not_ready = not_ready
+        self._policy = policy
         self._throttle = Throttle(state_client.clock)
+        self._attempts = PasswordAttempts(state_client.clock)
+        self.token_usage = TokenUsage(state_client)
 
     # Coming in
 
@@ -114,8 +123,8 @@ class AccessService:
         if name == f"token:{NODES_TOKEN}":
             return Caller(name, "admin", "")
         for token in agreed.tokens.values():
-            is_good = token.expires_at is None or token.expires_at > now
-            if name == f"token:{token.name}" and token.created_at <= made_at and is_good:
+            is_creator = name == f"token:{token.name}" and token.created_at <= made_at
+            if is_creator and not self._policy.is_expired(token, now):
                 return _token_holder(token, "")
         return None
 
@@ -127,11 +136,16 @@ class AccessService:
             return _setting_token(setting, now)
         for known in self._state_client.state.tokens.values():
             if hmac.compare_digest(known.sha256, digest):
-                if known.expires_at is not None and known.expires_at <= now:
+                expiry = self._policy.expiry_of(known)
+                if expiry is not None and expiry <= now:
                     raise Unauthenticated(
-                        f"API token {known.name!r} expired on {iso_utc(known.expires_at)}",
-                        hint="Ask an admin for a new token.",
+                        f"API token {known.name!r} expired on {iso_utc(expiry)}",
+                        hint="Ask an admin for a new token."
+                        if expiry == known.expires_at
+                        else f"Tokens work for at most {self._policy.token_max_age_days} days. "
+                        "Ask an admin to rotate the token.",
                     )
+                self.token_usage.note(known.id)
                 return known
         if reason := self._not_ready():
             raise NotReady(
@@ -152,12 +166,15 @@ class AccessService:
         after many failures for the name from the address, or several in that browser; NotReady where
         no user can be known yet.
         """
+        self._people.require_passwords()
         guess = guess_of(name, address, browser, self._session_key())
         self._throttle.attempt(*guess)
         user = self._state_client.state.users.get(name)
-        is_theirs = await _is_password_of(user, password)
+        check = partial(_check_password, name, user, password, address)
+        is_theirs = await (
+            check() if guess.is_known_browser else self._attempts.check(address, check)
+        )
         if user is None or not is_theirs:
-            _tell_failure(f"user:{name[:128]}", address)
             raise Unauthenticated("incorrect username or password")
         self._throttle.succeeded(guess.key)
         return await self._sign_in(user, address, "password")
@@ -174,6 +191,7 @@ class AccessService:
         know all users.
         """
         caller.require_scope("admin")
+        self._people.require_passwords()
         wanted = read_fields(PasswordChange, fields)
         self._throttle.attempt(caller.name)
         user = (await self._state_client.read()).users.get(name)
@@ -181,9 +199,9 @@ class AccessService:
             raise NotFound(
                 f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
             )
-        is_theirs = await _is_password_of(user, wanted.current_password)
+        check = partial(_check_password, name, user, wanted.current_password, caller.address)
+        is_theirs = await self._attempts.check(caller.address, check)
         if user is None or not is_theirs:
-            _tell_failure(f"user:{name[:128]}", caller.address)
             raise Invalid([FieldError("current_password", "is incorrect")])
         self._throttle.succeeded(caller.name)
         digest = await hash_password(wanted.password)
@@ -235,6 +253,7 @@ class AccessService:
         caller = self._in_session(session, address) if session else None
         if session is None or caller is None:
             return None
+        self.token_usage.note(session.token)
         return replace(caller, csrf=csrf_token(session, self._state_client.state.session_key))
 
     async def end_session(self, caller: Caller, cookie: str) -> None:
@@ -262,8 +281,10 @@ class AccessService:
         if session.password != fingerprint(holder):
             return None
         if isinstance(holder, User):
+            if holder.account is None and not self._policy.password_sign_in:
+                return None
             caller = _person(holder, address)
-        elif holder.expires_at is None or holder.expires_at > now:
+        elif not self._policy.is_expired(holder, now):
             caller = _token_holder(holder, address)
         else:
             return None
@@ -287,6 +308,8 @@ class AccessService:
         secret = secrets.token_urlsafe(24)
         if caller is not None:
             caller.require("admin")
+        if purpose == "setup":
+            self._people.require_passwords()
         if caller is not None and caller.session is not None:
             maker = msgspec.structs.replace(caller.session, id=secret, expires=NEVER)
             secret = seal_link(maker, self._state_client.state.session_key)
@@ -391,12 +414,14 @@ class AccessService:
         return replace(caller, csrf=csrf_token(session, key), session=session), seal(session, key)
 
 
-async def _is_password_of(user: User | None, password: str) -> bool:
-    """Whether it is theirs; takes as long for nobody, and for who has none."""
+async def _check_password(name: str, user: User | None, password: str, address: str) -> bool:
+    """Whether it is the user's password; logs a failure. An unknown user takes just as long."""
     if user is None or not user.password:
         await waste_time()
-        return False
-    return await is_password(password, user.password)
+    elif await is_password(password, user.password):
+        return True
+    _tell_failure(f"user:{name[:128]}", address)
+    return False
 
 
 def _setting_token(sha256: str, now: datetime) -> Token:

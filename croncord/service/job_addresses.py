@@ -20,7 +20,9 @@ from croncord.domain.repository_events import EVENT_VARIABLES, PAYLOAD_PARAMETER
 from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
+from croncord.security_policy import SecurityPolicy
 from croncord.service.access import AccessService
+from croncord.service.address_limits import AddressLimits
 from croncord.service.approval_guards import may_report, require_ping_url
 from croncord.service.caller import Caller
 from croncord.service.flows import FlowService
@@ -78,6 +80,8 @@ class JobAddressView(View, frozen=True, kw_only=True):
     used_at: Time | None
     begun_at: Time | None
     """When a run elsewhere began whose end was not reported yet."""
+    throttled_at: Time | None
+    """When the rate limit last rejected a request; updated at most once an hour."""
     problem: str
     """Why it does nothing now; empty while it does."""
 
@@ -111,6 +115,8 @@ class JobAddressService:
         jobs: JobService,
         runs: RunService,
         flows: FlowService,
+        *,
+        policy: SecurityPolicy,
     ) -> None:
         self._state_client = state_client
         self._access = access
@@ -118,6 +124,7 @@ class JobAddressService:
         self._runs = runs
         self._flows = flows
         self._throttle = Throttle(state_client.clock)
+        self._limits = AddressLimits(state_client, policy)
 
     # For who may run the job
 
@@ -177,6 +184,10 @@ class JobAddressService:
                 at=at, by=caller.name, job_id=job.id, address_id=address_id
             )
         )
+
+    def works(self, job: Job, address: JobAddress) -> bool:
+        """Whether the URL's creator still has the permissions that the URL needs."""
+        return not self._view(job, address)["problem"]
 
     def _view(self, job: Job, address: JobAddress) -> Json:
         maker = self._access.maker(address.created_by, address.created_at)
@@ -243,6 +254,7 @@ class JobAddressService:
         idempotency_key: str,
     ) -> Started:
         """Start the webhook's job for an authenticated GitHub or GitLab event."""
+        await self._limits.admit(webhook.job_id, webhook.address)
         wants_payload = any(it.name == PAYLOAD_PARAMETER for it in webhook.parameters)
         with handling_repetition():
             return await self.start(
@@ -263,7 +275,7 @@ class JobAddressService:
         """
         run_id, proof = started
         guess = guess_from(remote, run_id)
-        self._throttle.attempt(*guess)
+        self._throttle.check(guess.key)
         agreed = await self._state_client.read()
         for address in agreed.addresses.get(job_id, ()):
             if hmac.compare_digest(
@@ -279,18 +291,33 @@ class JobAddressService:
                 group = self._flows.group(run_id)
                 steps = self._flows.workflow(run_id) if workflow else None
                 return webhook_result(agreed, caller, run_id, links, group=group, workflow=steps)
-        raise _refused(run_id, remote)
+        self._throttle.attempt(*guess)
+        raise self._refused(job_id, remote)
 
     async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
-        """Return the address with that key. Raises NotFound, Throttled."""
+        """Return the address with that key, and count the request. Raises NotFound, Throttled.
+
+        A GitHub or GitLab delivery counts only after it was authenticated and passed the filters.
+        """
         guess = guess_from(remote, job_id)
-        self._throttle.attempt(*guess)
+        self._throttle.check(guess.key)
         agreed, digest = await self._state_client.read(), sha256(key)
         for address in agreed.addresses.get(job_id, ()):
             if address.purpose == purpose and hmac.compare_digest(address.sha256, digest):
                 self._throttle.succeeded(guess.key)
+                if address.repository is None:
+                    await self._limits.admit(job_id, address)
                 return address
-        raise _refused(job_id, remote)
+        self._throttle.attempt(*guess)
+        raise self._refused(job_id, remote)
+
+    def _refused(self, job_id: str, remote: str) -> NotFound:
+        # In a mistyped URL, the key can be in the place of the job ID.
+        job = job_id if job_id in self._state_client.state.jobs else "unknown job"
+        _log.warning("address refused: %r from %s", job, remote, extra={"address": remote})
+        return NotFound(
+            "unknown webhook or ping URL", hint="The URL may have been revoked. Ask for a new URL."
+        )
 
     def confirm(self, job_id: str, address: JobAddress) -> None:
         """Raise when the address starts nothing any more."""
@@ -358,10 +385,3 @@ def _problem(job: Job | None, address: JobAddress, creator: Caller | None) -> st
 
 def _proof(address: JobAddress, run_id: str) -> str:
     return derive(address.sha256.encode(), _PURPOSE, run_id)
-
-
-def _refused(what: str, remote: str) -> NotFound:
-    _log.warning("address refused: %r from %s", what[:64], remote, extra={"address": remote})
-    return NotFound(
-        "unknown webhook or ping URL", hint="The URL may have been revoked. Ask for a new URL."
-    )

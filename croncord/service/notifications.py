@@ -31,9 +31,10 @@ from croncord.domain.notify_rules import channels_of, kinds_of
 from croncord.domain.run import milliseconds
 from croncord.domain.webhook_body import wrong_body
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
-from croncord.outgoing import shown_url, wrong_url
+from croncord.outgoing import mail_address_error, shown_url, wrong_url
 from croncord.ports import Vault
 from croncord.schedule.zones import zone_info
+from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.filters import Values, values_of
 from croncord.service.lookup import find_job, seen_jobs, sees_job_id
@@ -46,6 +47,7 @@ from croncord.service.notify_views import (
     channel_view,
     notification_view,
     settings_view,
+    without_responses,
 )
 from croncord.service.paging import page
 from croncord.service.state_client import StateClient
@@ -68,7 +70,10 @@ class Recipients(NamedTuple):
 class NotificationService:
     """What people see and do of notifications."""
 
-    def __init__(self, state_client: StateClient, vault: Vault | None) -> None:
+    def __init__(
+        self, state_client: StateClient, vault: Vault | None, policy: SecurityPolicy
+    ) -> None:
+        self._policy = policy
         self._state_client = state_client
         self._vault = vault
 
@@ -103,6 +108,8 @@ class NotificationService:
             limit=limit,
             cursor=cursor,
         )
+        if not caller.may("admin"):
+            shown = [without_responses(it) for it in shown]
         items = [notification_view(it, headline(it.notice)) for it in shown]
         return {
             "items": write_fields(items),
@@ -130,6 +137,8 @@ class NotificationService:
             old is not None and old.kind == body.kind and is_secret and not (body.url or body.key)
         )
         errors = _channel_errors(body, is_kept=is_kept)
+        if is_secret and not is_kept and not errors:
+            errors += self._host_errors("url", urlsplit(body.url or KINDS[body.kind].url).hostname)
         if body.make_default and len({*agreed.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
             message = (
                 f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
@@ -237,6 +246,11 @@ class NotificationService:
         old = agreed.notify_rule
         errors = [*_smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]
         errors += _report_errors(body.report)
+        if not errors:
+            errors += self._host_errors("smtp.host", body.smtp.host)
+            errors += self._host_errors(
+                "heartbeat.url", urlsplit(body.heartbeat.url or "").hostname
+            )
         if errors:
             raise Invalid(errors)
         smtp, heartbeat = self._smtp(body.smtp, old.smtp), self._heartbeat(body.heartbeat, old)
@@ -258,6 +272,10 @@ class NotificationService:
             return SetNotifySettings(at=at, by=caller.name, settings=settings)
 
         return _settings(await self._state_client.propose(command))
+
+    def _host_errors(self, field: str, host: str | None) -> Iterator[FieldError]:
+        if host and (message := self._policy.host_error(host)):
+            yield FieldError(field, message)
 
     def _smtp(self, body: SmtpBody, old: Smtp) -> Smtp:
         sealed, key_id = (old.sealed, old.key_id) if body.username else (b"", "")
@@ -366,6 +384,7 @@ def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
                 "must be printable ASCII without spaces; copy the key exactly as the service shows it",
             )
         )
+    wrong += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
     if body.body and (message := wrong_body(body.body)):
         wrong.append(FieldError("body", message))
     return wrong
@@ -412,6 +431,8 @@ def _smtp_errors(body: SmtpBody, old: Smtp) -> list[FieldError]:
         msgspec.convert({"sender": body.sender}, _Sender)
     except msgspec.ValidationError:
         message = "must be an email address such as cron@example.com"
+        wrong.append(FieldError("smtp.sender", message))
+    if message := mail_address_error(body.sender):
         wrong.append(FieldError("smtp.sender", message))
     if body.username and body.security == "none":
         message = (

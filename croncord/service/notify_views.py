@@ -162,7 +162,10 @@ class NotifySettingsView(View, frozen=True, kw_only=True):
 
 
 class DeliveryAttemptView(View, frozen=True, kw_only=True):
-    """One attempt to deliver a notification. `error` is empty if the attempt succeeded."""
+    """One attempt to deliver a notification. `error` is empty if the attempt succeeded.
+
+    Only admins get the channel's response in `error` and `answer`.
+    """
 
     at: Time
     by: str
@@ -229,6 +232,18 @@ def _hint(channel: Channel) -> str:
         f"this URL belongs to {KINDS[service].title}; use the channel kind {service} to send "
         "messages in that service's format"
     )
+
+
+def without_responses(delivery: Delivery) -> Delivery:
+    """Return a delivery without what the channel's host responded: it may be an internal service."""
+    replace = msgspec.structs.replace
+    attempts = tuple(
+        replace(it, error=it.error and "delivery failed; admins can see the cause", answer="")
+        for it in delivery.attempts
+    )
+    rejected = delivery.detail and "the mail server rejected some recipients"
+    detail = delivery.detail if delivery.state == "dropped" else rejected
+    return replace(delivery, attempts=attempts, detail=detail)
 
 
 def notification_view(delivery: Delivery, text: str) -> NotificationView:

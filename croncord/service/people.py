@@ -2,7 +2,7 @@
 
 import hashlib
 import secrets
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import chain, count
 
 import msgspec
@@ -12,7 +12,8 @@ from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Label, Name, Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import look_alike_errors, name_errors
-from croncord.errors import Conflict, FieldError, Invalid, NotFound
+from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
+from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.paging import page
 from croncord.service.passwords import hash_password
@@ -31,6 +32,8 @@ from croncord.state.access_commands import (
 NODES_TOKEN = "admin"  # noqa: S105  # a name
 """What the token is called that the nodes' own files hold."""
 PREFIX_CHARACTERS = 4
+_CLIENT_CLOCK_SKEW = timedelta(hours=1)
+"""Clients compute `expires_at` with their own clock."""
 _TOKEN_MARK = "croncord_"  # noqa: S105  # what tokens begin with, so that scanners find them
 
 
@@ -70,8 +73,9 @@ class UserChange(Value, frozen=True, kw_only=True):
 class PeopleService:
     """Keeps tokens and users."""
 
-    def __init__(self, state_client: StateClient) -> None:
+    def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:
         self._state_client = state_client
+        self._policy = policy
 
     # Tokens
 
@@ -91,6 +95,7 @@ class PeopleService:
         def command(at: datetime) -> PutToken:
             if wanted.expires_at is not None and wanted.expires_at <= at:
                 raise Invalid([FieldError("expires_at", "must be in the future")])
+            self._check_max_age(wanted.expires_at, at)
             token = Token(
                 id=token_id,
                 name=self._free_name(wanted.name),
@@ -106,7 +111,19 @@ class PeopleService:
             return PutToken(at=at, by=caller.name, token=token)
 
         token: Token = await self._state_client.propose(command, draws_secret=True)
-        return _token_json(token) | {"token": secret}
+        return self._token_json(token) | {"token": secret}
+
+    def _check_max_age(self, expires_at: datetime | None, now: datetime) -> None:
+        latest = self._policy.latest_expiry(now + _CLIENT_CLOCK_SKEW)
+        if expires_at is not None and latest is not None and expires_at > latest:
+            message = (
+                f"must be within {self._policy.token_max_age_days} days, the maximum age of API "
+                "tokens (token_max_age_days)"
+            )
+            raise Invalid([FieldError("expires_at", message)])
+
+    def _token_json(self, token: Token) -> Json:
+        return _token_json(token, self._policy.expiry_of(token))
 
     def _free_name(self, name: str) -> str:
         """Return the name, numbered if another token has it: the audit trail tells them apart."""
@@ -128,7 +145,7 @@ class PeopleService:
             ),
             draws_secret=True,
         )
-        return _token_json(token) | {"token": secret}
+        return self._token_json(token) | {"token": secret}
 
     async def tokens(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
         """Return a page of tokens by name, without their secrets."""
@@ -137,7 +154,7 @@ class PeopleService:
         found = agreed.tokens.copy_entries().values()
         entries = ((token.name, token.id, token) for token in found)
         shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
-        items = [_token_json(token) for token in shown]
+        items = [self._token_json(token) for token in shown]
         return {"items": items, "next_cursor": next_cursor, "total": len(found)}
 
     async def revoke_token(self, caller: Caller, token_id: str) -> None:
@@ -201,6 +218,15 @@ class PeopleService:
         items = [_user_json(user) for user in shown]
         return {"items": items, "next_cursor": next_cursor, "total": len(found)}
 
+    def require_passwords(self) -> None:
+        """Raise Forbidden if password sign-in is turned off."""
+        if not self._policy.password_sign_in:
+            raise Forbidden(
+                "password sign-in is turned off (password_sign_in = false)",
+                hint="Sign in with single sign-on or an API token. On a member, the file "
+                "admin.token in the data directory contains an admin token.",
+            )
+
     def has_password(self, caller: Caller) -> bool:
         """Whether the caller is a person who signs in with a password, by this node's own copy."""
         kind, _, name = caller.name.partition(":")
@@ -228,6 +254,7 @@ class PeopleService:
 
     async def new_user(self, fields: Json) -> User:
         """Return the user of these fields, with the password's digest. Raises Invalid."""
+        self.require_passwords()
         wanted = read_fields(NewUser, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
@@ -309,7 +336,7 @@ def _prefix(secret: str) -> str:
     return secret[: len(_TOKEN_MARK) + PREFIX_CHARACTERS]
 
 
-def _token_json(token: Token) -> Json:
+def _token_json(token: Token, expires_at: datetime | None) -> Json:
     return {
         "id": token.id,
         "name": token.name,
@@ -319,8 +346,9 @@ def _token_json(token: Token) -> Json:
         "scopes": list(token.scopes),
         "created_at": iso_utc(token.created_at),
         "created_by": token.created_by,
-        "expires_at": iso(token.expires_at),
+        "expires_at": iso(expires_at),
         "rotated_at": iso(token.rotated_at),
+        "last_used_on": token.last_used_on or None,
     }
 
 

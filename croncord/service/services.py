@@ -7,6 +7,7 @@ from croncord.domain.identity_provider import IdentityProvider
 from croncord.join_messages import Invitations
 from croncord.peer_status import PeerAnswer
 from croncord.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
+from croncord.security_policy import SecurityPolicy
 from croncord.service.access import AccessService
 from croncord.service.admission import AdmissionService
 from croncord.service.approvals import ApprovalService
@@ -20,6 +21,7 @@ from croncord.service.calendar_reader import CalendarReader
 from croncord.service.calendars import CalendarService
 from croncord.service.caller import Caller
 from croncord.service.cluster import ClusterService
+from croncord.service.created_credentials import CreatedCredentialsService
 from croncord.service.drills import DrillService, Freezer
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.flows import FlowService
@@ -72,6 +74,7 @@ class Services:
         freeze: Freezer | None = None,
         provider: IdentityProvider | None = None,
         peer_answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
+        policy: SecurityPolicy | None = None,
     ) -> None:
         """Take the ports; `authority` signs the certificate that every node must have, if it must.
 
@@ -79,6 +82,7 @@ class Services:
         this one hears no leader.
         """
         state_client = StateClient(replica, clock, vault)
+        self.policy = policy = policy or SecurityPolicy()
         self.name = name
         self.clock = clock
         self.replica = replica
@@ -87,10 +91,15 @@ class Services:
         self.audit = AuditService(state_client, audit)
         self.audit_events = AuditEvents(state_client)
         self.audit_verifier = AuditVerifier(state_client, name, audit, peers)
-        self.people = PeopleService(state_client)
+        self.people = PeopleService(state_client, policy)
         self.cluster = ClusterService(state_client, name, node_reports, peers, peer_answers)
         self.access = AccessService(
-            state_client, self.people, self.audit_events, admin_token_sha256, self.cluster.not_ready
+            state_client,
+            self.people,
+            self.audit_events,
+            admin_token_sha256,
+            self.cluster.not_ready,
+            policy=policy,
         )
         self.provider_sign_in = ProviderSignIn(state_client, self.access, provider)
         self.level = LevelService(state_client)
@@ -130,8 +139,9 @@ class Services:
         )
         self.trials = TrialService(state_client, self.runs, patterns)
         self.addresses = JobAddressService(
-            state_client, self.access, self.jobs, self.runs, self.flows
+            state_client, self.access, self.jobs, self.runs, self.flows, policy=policy
         )
+        self.created_credentials = CreatedCredentialsService(state_client, self.addresses, policy)
         self.pings = PingService(state_client, self.addresses, self.audit_events, logs, name)
         self.imports = ImportService(state_client, self.jobs)
         self.backfills = BackfillService(state_client)
@@ -140,7 +150,7 @@ class Services:
         self.calendars = CalendarService(state_client, reader, self.calendar_feeds)
         self.views = SavedViewService(state_client)
         self.secrets = SecretService(state_client, vault)
-        self.notifications = NotificationService(state_client, vault)
+        self.notifications = NotificationService(state_client, vault, policy)
         self.why = WhyService(state_client, ledger, node_reports)
         self.figures = MetricsService(state_client, self.cluster, ledger, name)
         self.timeline = TimelineService(state_client, ledger)

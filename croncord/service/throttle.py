@@ -27,7 +27,7 @@ KEYS_MAX = 10_000
 
 
 class Throttled(CronCordError):
-    """Too many failed attempts; says how long to wait."""
+    """Too many requests or failed attempts; says how long to wait."""
 
     kind = "throttled"
 
@@ -35,9 +35,9 @@ class Throttled(CronCordError):
     title: ClassVar[str] = "Too many attempts"
     exit_code: ClassVar[int] = 4
 
-    def __init__(self, retry_after_seconds: int) -> None:
+    def __init__(self, retry_after_seconds: int, message: str = "too many failed attempts") -> None:
         super().__init__(
-            "too many failed attempts",
+            message,
             hint=f"Wait {retry_after_seconds} seconds, then try again.",
         )
         self.retry_after_seconds = retry_after_seconds
@@ -60,6 +60,11 @@ class Guess(NamedTuple):
     key: str
     free: int = FREE_FAILURES
 
+    @property
+    def is_known_browser(self) -> bool:
+        """Whether the attempt comes from a browser in which the user has signed in before."""
+        return self.free == FREE_FAILURES
+
 
 def guess_of(name: str, address: str, browser: str, key: bytes) -> Guess:
     """Return with which failures an attempt to sign in counts; `browser` is its mark, if it has one."""
@@ -71,10 +76,11 @@ def guess_of(name: str, address: str, browser: str, key: bytes) -> Guess:
 
 def guess_from(address: str, name: str) -> Guess:
     """Return with which failures an attempt counts that only has a name and where it came from."""
-    return Guess(f"{_site(address)}:{name[:128]}", SHARED_FREE_FAILURES)
+    return Guess(f"{site_of(address)}:{name[:128]}", SHARED_FREE_FAILURES)
 
 
-def _site(address: str) -> str:
+def site_of(address: str) -> str:
+    """Return the IP address, or for IPv6 its /64 network."""
     try:
         found = ipaddress.ip_address(address)
     except ValueError:
@@ -96,10 +102,9 @@ class Throttle:
 
         Counting first keeps parallel attempts from slipping past the limit.
         """
+        self.check(key)
         now = self._clock.monotonic()
-        count, free_at = self._failures.get(key, (0, now))
-        if free_at > now:
-            raise Throttled(math.ceil(free_at - now))
+        count, _ = self._failures.get(key, (0, now))
         delay = 0.0
         if count + 1 >= free:
             delay = min(LONGEST_SECONDS, 2.0 ** min(count + 1 - free, 16))
@@ -108,6 +113,46 @@ class Throttle:
         while len(self._failures) > KEYS_MAX:
             self._failures.popitem(last=False)
 
+    def check(self, key: str) -> None:
+        """Raise Throttled while the key has to wait, without counting an attempt."""
+        now = self._clock.monotonic()
+        _, free_at = self._failures.get(key, (0, now))
+        if free_at > now:
+            raise Throttled(math.ceil(free_at - now))
+
     def succeeded(self, key: str) -> None:
         """Forget the failures of the key."""
         self._failures.pop(key, None)
+
+
+class TokenBuckets:
+    """One token bucket per key: a burst of `size`, then one more every `interval_seconds`."""
+
+    def __init__(self, clock: Clock, size: int, interval_seconds: float) -> None:
+        self._clock = clock
+        self._size = size
+        self._interval_seconds = interval_seconds
+        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
+
+    def wait_seconds(self, key: str) -> float:
+        """Return how long it takes until a token is available; 0 if one is."""
+        return max(0.0, 1 - self._tokens(key)) * self._interval_seconds
+
+    def take(self, key: str) -> None:
+        """Take a token. An empty bucket goes into debt, which lengthens the wait."""
+        self._store(key, self._tokens(key) - 1)
+
+    def give_back(self, key: str) -> None:
+        """Undo one `take`."""
+        self._store(key, self._tokens(key) + 1)
+
+    def _tokens(self, key: str) -> float:
+        now = self._clock.monotonic()
+        tokens, at = self._buckets.get(key, (self._size, now))
+        return min(self._size, tokens + (now - at) / self._interval_seconds)
+
+    def _store(self, key: str, tokens: float) -> None:
+        self._buckets[key] = (tokens, self._clock.monotonic())
+        self._buckets.move_to_end(key)
+        if len(self._buckets) > KEYS_MAX:
+            self._buckets.popitem(last=False)

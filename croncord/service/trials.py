@@ -23,6 +23,7 @@ TRIAL_SECONDS: Final = 900
 TRIAL_BYTES: Final = 4 * MEGABYTE
 """Of output, and of files that it leaves."""
 TRIALS_AT_ONCE: Final = 20
+"""For each user or API token."""
 _START_SECONDS: Final = 30
 """Who tries something waits for it: a node that is free later is too late."""
 _NEEDLESS: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
@@ -53,10 +54,13 @@ class TrialService:
         rights = require_definition(self._state_client, caller, spec, old)
         caller.require_job("run", spec.tags)
         require_test_run(old)
-        trials = sum(run.trigger is Trigger.TRIAL for run in agreed.open_runs.values())
+        trials = sum(
+            run.trigger is Trigger.TRIAL and run.by == caller.name
+            for run in agreed.open_runs.values()
+        )
         if trials >= TRIALS_AT_ONCE:
             raise Conflict(
-                f"too many test runs: {trials} are already active",
+                f"too many test runs: {trials} are already active for {caller.name}",
                 hint="Wait for a test run to finish, or kill one.",
             )
         job_id = secrets.token_hex(8)
