@@ -392,8 +392,10 @@ class Daemon(BackgroundParts):
             freeze=freezer.freeze,
             provider=self._provider,
             peer_answers=self._peer_check.answers,
+            policy=settings.security_policy,
         )
         self._book.on_progress(self._services.tell_progress)
+        self._in_background("token-usage", self._services.access.token_usage.run())
         self._in_background("calendar-feeds", self._services.calendar_feeds.run())
         self._in_background("audit-events", self._services.audit_events.run())
         app = create_app(
@@ -445,7 +447,8 @@ class Daemon(BackgroundParts):
         is_first_time = await introduction.run()
         self._standing.settle(self._replica.state.nodes.get(self._settings.name))
         needs_access = not self._place.was_let_in and self._first_token is None
-        if is_first_time and needs_access and not self._replica.state.users:
+        needs_user = self._settings.password_sign_in and not self._replica.state.users
+        if is_first_time and needs_access and needs_user:
             secret = await self._services.access.make_link(None, "setup")
             self._say(
                 f"Create the first admin user: {self._settings.http_url}/setup?token={secret}   (single use, valid "

@@ -63,7 +63,9 @@ def fast_directory():
 class Office:
     """Everything behind the doors of one node, named n1, in a cluster that knows n2 too."""
 
-    def __init__(self, replica, ledger, logs, clock, peers, audit, provider=None) -> None:
+    def __init__(
+        self, replica, ledger, logs, clock, peers, audit, provider=None, policy=None
+    ) -> None:
         self.audit = audit
         self.replica = replica
         self.ledger = ledger
@@ -88,12 +90,21 @@ class Office:
             vault=SecretVault(b"the cluster secret"),
             authority=lambda: self.authority,
             provider=provider,
+            policy=policy,
             peer_answers=lambda: self.peer_answers,
         )
 
     @classmethod
     async def open(
-        cls, path, *, clock=None, replica=None, peers=None, provider=None, nodes=("n1", "n2")
+        cls,
+        path,
+        *,
+        clock=None,
+        replica=None,
+        peers=None,
+        provider=None,
+        policy=None,
+        nodes=("n1", "n2"),
     ):
         clock = clock or SystemClock()
         replica = replica or SoloReplica("n1")
@@ -102,7 +113,7 @@ class Office:
         logs = await LogStore.start(path / "logs", node="n1")
         replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")
-        office = cls(replica, ledger, logs, clock, peers, audit, provider)
+        office = cls(replica, ledger, logs, clock, peers, audit, provider, policy)
         replica.subscribe(AuditWriter(audit, "n1", prints=False))
         now = clock.now()
         await office.do(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))
