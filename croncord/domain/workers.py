@@ -92,6 +92,6 @@ def as_admitted(known: Node, reported: Node) -> Node:
     return msgspec.structs.replace(
         node,
         labels=known.labels,
-        has_assigned_labels=known.has_assigned_labels,
+        has_assigned_labels=known.has_assigned_labels and reported.labels != known.labels,
         requested_labels=None if is_covered else reported.labels,
     )

@@ -71,7 +71,7 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
             if refusal := _refuse_other_disk(state, old, node):
                 return refusal
             node = as_admitted(old, node)
-        if old.disk != node.disk:
+        if old.disk not in ("", node.disk):
             _ban(state, old, command)
         if old.role == "worker" and node.role != "worker":
             state.workers.pop(node.name, None)
@@ -180,14 +180,16 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
 def _ban(
     state: ClusterState, node: Node, command: Command, *, has_deregistered: bool = False
 ) -> None:
-    if not node.disk:
-        return
     record = removal_record(state, node, command.at, command.by)
-    state.removed[node.disk] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
+    # A worker that has not reported a disk is remembered under the id of its key.
+    entry = node.disk or min(record.revocations, default="")
+    if not entry:
+        return
+    state.removed[entry] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
     while len(state.removed) > REMOVED_KEPT:
         # A worker with a key stays out without an entry; the disk of a member does not.
         with_keys = (disk for disk, it in state.removed.items() if it.revocations)
-        others = (disk for disk in with_keys if disk != node.disk)
+        others = (disk for disk in with_keys if disk != entry)
         del state.removed[next(others, next(iter(state.removed)))]
 
 
