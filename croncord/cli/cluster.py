@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, get_args
+from typing import Any
 
 from croncord.cli import words
 from croncord.cli.backup import add_backup
@@ -11,21 +11,20 @@ from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.health import health_of, say_checks, say_sentence
 from croncord.cli.init_tls import add_init_tls
+from croncord.cli.join_token import add_join_tokens
 from croncord.cli.node import say_nodes
+from croncord.cli.node_trust import add_require_node_keys
 from croncord.cli.output import Column, note, say, say_facts, say_json, say_table
 from croncord.cli.parser import (
     Nouns,
     Verbs,
     add_noun,
     add_verb,
-    at_least_one,
-    duration,
     whole_number,
 )
 from croncord.cli.wire import path_of
 from croncord.domain.health import counted, has_leader, named, voters_in
-from croncord.domain.model import NodeRole
-from croncord.errors import Conflict, FieldError, Invalid, NoLeader
+from croncord.errors import FieldError, Invalid, NoLeader
 
 _NODES_MAX = 30
 
@@ -77,60 +76,6 @@ async def label_limit(client: Client, args: argparse.Namespace) -> None:
     say_table(columns, rows, "No label has a limit.")
 
 
-def add_join_token(verbs: Verbs[Any]) -> None:
-    """Add the verb `join-token`."""
-    verb = add_verb(
-        verbs,
-        "join-token",
-        connected(make_join_token),
-        "create a join token and print the command that adds a new node to the cluster; the token is shown only once",
-        example="croncord cluster join-token\n"
-        "croncord cluster join-token --expires 1d --uses 5 --role observer\n"
-        "croncord cluster join-token --settings | ssh n2 'cat >> /etc/croncord/croncord.toml'",
-    )
-    verb.add_argument(
-        "--expires",
-        type=duration,
-        metavar="DURATION",
-        help="how long the token is valid; default: 1h",
-    )
-    verb.add_argument(
-        "--uses",
-        type=at_least_one,
-        metavar="N",
-        help="how many nodes can join with the token; default: 1",
-    )
-    verb.add_argument(
-        "--role",
-        choices=get_args(NodeRole),
-        help="role of the new node; with auto, the node becomes a voter (counts toward the quorum) if the cluster has fewer than five voters; "
-        "default: the role that the node requests",
-    )
-    verb.add_argument(
-        "--settings",
-        action="store_true",
-        help="print configuration file settings instead of a command, for a node installed from a package",
-    )
-
-
-async def make_join_token(client: Client, args: argparse.Namespace) -> None:
-    """Print the command or the settings for the new machine, alone on standard output."""
-    body: dict[str, Any] = {"role": args.role, "uses": args.uses, "expires_seconds": args.expires}
-    wanted = {key: value for key, value in body.items() if value is not None}
-    made = await client.post(path_of("cluster", "join-token"), wanted)
-    if args.json:
-        say_json(made)
-        return
-    if args.settings and not made["settings"]:
-        raise Conflict(
-            "no other host can join: this cluster's nodes listen on loopback only",
-            hint="Restart the nodes with --http and --raft set to addresses that other hosts can reach.",
-        )
-    say(made["settings" if args.settings else "command"])
-    machines = words.plural(made["uses"], "node")
-    note(f"Valid for {machines} until {made['expires_at']}. The token will not be shown again.")
-
-
 _CHANGES = {
     "pause": (
         "pause the cluster: no runs start until you resume it",
@@ -170,7 +115,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     for name, (about, _) in _CHANGES.items():
         add_verb(verbs, name, connected(change_cluster), about, example=f"croncord cluster {name}")
     add_backup(verbs)
-    add_join_token(verbs)
+    add_join_tokens(verbs)
+    add_require_node_keys(verbs)
     add_label_limit(verbs)
     add_init_tls(verbs)
     return verbs

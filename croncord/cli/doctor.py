@@ -18,6 +18,7 @@ from croncord.cli.connection import (
     local_data_dir,
 )
 from croncord.cli.doctor_grants import grant_checks
+from croncord.cli.doctor_workers import worker_checks
 from croncord.cli.health import health_of, say_checks
 from croncord.cli.notify_warning import failures_check, list_of_channels
 from croncord.cli.output import say, say_json
@@ -38,7 +39,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         nouns,
         "doctor",
         _examine,
-        "check ports, quorum, clocks, versions, disks, overdue runs and missing logs; "
+        "check ports, quorum, clocks, versions, disks, overdue runs, missing logs and worker keys; "
         "exits with 1 if a check fails",
         example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
@@ -63,8 +64,14 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
         return found
     async with Client(connection) as client:
         try:
-            health = health_of(await client.get(path_of("cluster")))
-            return [*found, *health.checks, *await _alerts(client), *await grant_checks(client)]
+            cluster = await client.get(path_of("cluster"))
+            return [
+                *found,
+                *health_of(cluster).checks,
+                *await _alerts(client),
+                *await grant_checks(client),
+                *await worker_checks(client, cluster),
+            ]
         except CronCordError as error:
             found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
     if closed or not any(map(is_this_machine, connection.urls)):

@@ -1,6 +1,7 @@
 """`croncord node`: the machines."""
 
 import argparse
+import contextlib
 from datetime import UTC, datetime
 from typing import Any
 
@@ -8,9 +9,11 @@ from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.node_drain import add_drain, add_label_option, labels_asked_for
+from croncord.cli.node_trust import add_node_trust, say_secrets
 from croncord.cli.output import Column, say, say_facts, say_json, say_table, state_colour
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.cli.wire import path_of
+from croncord.errors import CronCordError, NotFound
 
 _ROLES = ("leader", "follower", "observer", "worker")
 _STATES = ("up", "down", "draining", "joining")
@@ -23,7 +26,7 @@ _FORCE = (
 
 def add_parser(nouns: Nouns[Any]) -> None:
     """Add `node` and its verbs."""
-    verbs = add_noun(nouns, "node", "list, drain and remove nodes")
+    verbs = add_noun(nouns, "node", "list, drain, reserve and remove nodes")
     listing = add_verb(
         verbs,
         "list",
@@ -56,15 +59,21 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     show.add_argument("node", metavar="NAME", help="node name")
     add_drain(verbs)
+    add_node_trust(verbs)
     remove = add_verb(
         verbs,
         "remove",
         connected(remove_node),
-        "permanently remove a node from the cluster, even if it is down",
-        example="croncord node remove node-2",
+        "permanently remove a node from the cluster, even if it is down, and list the secrets that it has received",
+        example="croncord node remove node-2\ncroncord node remove web-1 --force --revoke-token",
     )
     remove.add_argument("node", metavar="NAME", help="node name")
     remove.add_argument("--force", action="store_true", help=_FORCE)
+    remove.add_argument(
+        "--revoke-token",
+        action="store_true",
+        help="also revoke the join token that admitted the node",
+    )
     level = add_verb(
         verbs,
         "log-level",
@@ -123,7 +132,28 @@ def say_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
     ]
     if len({node["version"] for node in nodes if node.get("version")}) > 1:
         columns.insert(2, Column("VERSION", lambda n: words.cell(n.get("version"))))
+    if any(node.get("credential") for node in nodes):
+        columns.append(Column("CREDENTIAL", lambda n: _credential(n, now)))
+    if any(map(_notes, nodes)):
+        columns.append(Column("NOTES", lambda n: words.cell("; ".join(_notes(n)))))
     say_table(columns, nodes, empty)
+
+
+def _credential(node: dict[str, Any], now: datetime) -> str:
+    if node.get("credential") != "key":
+        return "cluster secret" if node.get("credential") else "-"
+    key = f"key (issued {words.relative(node['key_issued_at'], now)})"
+    return f"{key}, has cluster secret" if node["has_cluster_secret"] else key
+
+
+def _notes(node: dict[str, Any]) -> list[str]:
+    notes = {
+        "runs no jobs": not node.get("runs_jobs", True),
+        f"only for {', '.join(node.get('only_for', ()))}": node.get("only_for"),
+        "ephemeral": node.get("ephemeral_seconds"),
+        "label change waiting": node.get("requested_labels") is not None,
+    }
+    return [text for text, applies in notes.items() if applies]
 
 
 async def show_node(client: Client, args: argparse.Namespace) -> None:
@@ -141,6 +171,11 @@ async def show_node(client: Client, args: argparse.Namespace) -> None:
             ("http", words.cell(node.get("http"))),
             ("raft", words.cell(node.get("raft"))),
             ("labels", words.cell(node.get("labels"))),
+            ("requested labels", _requested_labels(node)),
+            ("reserved for", words.cell(node.get("only_for"))),
+            ("runs jobs", "-" if node.get("runs_jobs", True) else "no"),
+            ("ephemeral", _ephemeral(node.get("ephemeral_seconds"))),
+            ("credential", _credential(node, now)),
             ("version", words.cell(node.get("version"))),
             ("running runs", _number(node.get("running_runs"))),
             ("CPU", _number(node.get("cpu_percent"), " %")),
@@ -177,26 +212,51 @@ async def _answering(client: Client) -> str:
 async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
     """Remove the node that is asked, which ends when it is out."""
     name = await _answering(client)
-    await _remove(client, name, force=args.force)
+    await client.delete(path_of("nodes", name), {"force": "true"} if args.force else None)
     if args.json:
         say_json({"name": name, "state": "left"})
     else:
         say(f"{words.cell(name)} has left the cluster; its process will exit.")
 
 
-async def _remove(client: Client, name: str, *, force: bool) -> None:
-    await client.delete(path_of("nodes", name), {"force": "true"} if force else None)
-
-
 async def remove_node(client: Client, args: argparse.Namespace) -> None:
-    """Take a machine out."""
-    await _remove(client, args.node, force=args.force)
+    """Remove a node, and print the secrets that it has received."""
+    secrets_path = path_of("nodes", args.node, "secrets")
+    report = None
+    with contextlib.suppress(NotFound):  # an older release, or a name that the removal reports
+        report = await client.get(secrets_path)
+    token = report["join_token"] if report and args.revoke_token else None
+    # A member's list is complete, and it may be the node that answers.
+    may_grow = report is not None and report["cluster_secret"] != "current"  # noqa: S105
+    options = {name: "true" for name in ("force", "revoke_token") if getattr(args, name)}
+    await client.delete(path_of("nodes", args.node), options)
+    if may_grow or token:
+        with contextlib.suppress(CronCordError):  # the removal has succeeded
+            report = await client.get(secrets_path)
+    revoked = token["id"] if token else None
     if args.json:
-        say_json({"name": args.node, "state": "left"})
-    else:
-        say(
-            f"{words.cell(args.node)} was removed from the cluster. It cannot rejoin with its old data directory."
-        )
+        say_json({"name": args.node, "state": "left", "revoked_token": revoked, "received": report})
+        return
+    say(
+        f"{words.cell(args.node)} was removed from the cluster. It cannot rejoin with its old data directory."
+    )
+    if revoked:
+        say(f"Revoked its join token, {words.cell(revoked)}.")
+    elif args.revoke_token:
+        say("It has no valid join token to revoke.")
+    if report:
+        say_secrets(report)
+
+
+def _requested_labels(node: dict[str, Any]) -> str:
+    if node.get("requested_labels") is None:
+        return "-"
+    labels = words.cell(node["requested_labels"] or "none")
+    return f"{labels} (to accept: croncord node accept {words.cell(node['name'])})"
+
+
+def _ephemeral(seconds: int | None) -> str:
+    return f"removed at shutdown, or after {words.span(seconds)} down" if seconds else "-"
 
 
 def _number(value: float | None, unit: str = "") -> str:

@@ -136,7 +136,7 @@ def _whom(secret: dict[str, Any]) -> str:
 async def reseal(client: Client, args: argparse.Namespace) -> int:
     """Seal everything anew; returns 1 when something could not be opened."""
     report = await client.post("/api/v1/secrets:reseal", {})
-    lost = report["unreadable"]
+    lost, locked_out = report["unreadable"], report.get("unreadable_workers", [])
     if args.json:
         say_json(report)
     else:
@@ -144,9 +144,16 @@ async def reseal(client: Client, args: argparse.Namespace) -> int:
             f"Re-encrypted {words.plural(report['resealed'], 'secret')}; "
             f"{report['current']} already used the current cluster secret."
         )
+        if keys := report.get("resealed_worker_keys"):
+            say(f"Re-encrypted {words.plural(keys, 'worker key')}.")
         for name in lost:
             say(f"Cannot decrypt {words.cell(name)}. Set its value again.")
-    return 1 if lost else 0
+        if locked_out:
+            say(
+                f"Cannot decrypt the keys of these workers: {words.cell(locked_out)}. Restart this node with "
+                "--accept-secret-file and the old cluster secret, then run this command again."
+            )
+    return 1 if lost or locked_out else 0
 
 
 async def delete_secret(client: Client, args: argparse.Namespace) -> None:

@@ -208,6 +208,7 @@ async def _make(
             catch_up=args.catch_up,
             paused=args.paused,
         )
+        workers = sum(node.role == "worker" for node in state.nodes.values())
         restoring = Restoring(state, beginning, unpacking)
         entry = AuditEntry(
             index=header.index + 1,
@@ -232,6 +233,7 @@ async def _make(
         "lost": restoring.lost,
         "not_launched": restoring.not_launched,
         "skipped": restoring.ticks,
+        "removed_workers": workers,
         "restored_at": now,
     }
 
@@ -278,3 +280,8 @@ def _say_done(
     others = [peer.name for peer in settings.peers if peer.name != settings.name]
     join = ", ".join(others) if others else "the other nodes (see `croncord cluster join-token`)"
     note(f"Start {settings.name} normally. Then start {join} with empty data directories.")
+    if done["removed_workers"]:
+        note(
+            f"The backup's {plural(done['removed_workers'], 'worker')} must join again, with an empty data "
+            "directory and a new join token. Old worker keys and join tokens are no longer valid."
+        )

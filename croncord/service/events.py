@@ -15,6 +15,7 @@ from croncord.state.flow_commands import ContinueFlow
 from croncord.state.notify_commands import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.worker_commands import ConfirmWorkerKey
 
 Event = dict[str, Any]
 EventListener = Callable[[Event], None]
@@ -106,6 +107,8 @@ def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome)
         yield {"kind": "calendar", "name": value.spec.name, "change": change}
     elif isinstance(value, Node):
         yield {"kind": "node", "name": value.name}
+    elif isinstance(command, commands.AdmitNode | ConfirmWorkerKey):
+        yield {"kind": "node", "name": command.name}
     elif isinstance(command, commands.MarkNodes):
         yield from ({"kind": "node", "name": name} for name in command.up + command.down)
     elif isinstance(command, commands.PauseCluster):

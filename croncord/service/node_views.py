@@ -6,6 +6,7 @@ node is up when it is heard, by this node or by the leader, and what keeps it fr
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
+from typing import Literal
 
 from croncord.clock import to_milliseconds
 from croncord.domain.health import HealthCheck
@@ -17,6 +18,7 @@ from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View, iso
 from croncord.state.port import ReplicaStatus
 from croncord.state.worker_orders import is_worker
+from croncord.state.workers_apply import identity_of
 from croncord.vitals import NodeReport, Vitals
 
 SILENT_SECONDS = 5.0
@@ -33,7 +35,9 @@ class Space(View, frozen=True, kw_only=True):
 class NodeView(View, frozen=True, kw_only=True):
     """A node's configuration, status and latest resource usage.
 
-    Values that the node has never reported are null.
+    Values that the node has never reported are null. So are `credential`, `key_issued_at` and
+    `has_cluster_secret` for a member. `requested_labels` are changed labels of a worker that wait for
+    acceptance. If `only_for` is not empty, the node runs only jobs with one of those tags.
     """
 
     name: str
@@ -78,6 +82,13 @@ class NodeView(View, frozen=True, kw_only=True):
     """How much it was asked to say about itself; null when that is what its settings say."""
     log_level_until: Time | None
     """Until when; null for until it is changed back."""
+    credential: Literal["key", "cluster_secret"] | None
+    key_issued_at: Time | None
+    has_cluster_secret: bool | None
+    requested_labels: dict[str, str] | None
+    only_for: tuple[str, ...]
+    ephemeral_seconds: int
+    runs_jobs: bool
 
 
 class Elsewhere(View, frozen=True, kw_only=True):
@@ -179,6 +190,8 @@ class NodeWatch:
         runs = self._state_client.state.runs_of_node(node.name)
         until = node.log_level_until
         is_over = until is not None and until <= self._state_client.now()
+        state = self._state_client.state
+        key = identity_of(state, node.name).current if is_worker(node) else None
         return NodeView(
             name=node.name,
             state=self._state(node, problem, vitals),
@@ -210,6 +223,13 @@ class NodeWatch:
             certificate_expires_at=iso(vitals.certificate_expires_at) if vitals else None,
             log_level=None if is_over else node.log_level or None,
             log_level_until=None if is_over else iso(until),
+            credential="key" if key else "cluster_secret" if is_worker(node) else None,
+            key_issued_at=iso(key.issued_at) if key else None,
+            has_cluster_secret=_has_cluster_secret(node, vitals, has_key=key is not None),
+            requested_labels=node.requested_labels,
+            only_for=node.only_for,
+            ephemeral_seconds=node.ephemeral_seconds,
+            runs_jobs=node.runs_jobs,
         )
 
     def _state(self, node: Node, problem: str | None, vitals: Vitals | None) -> str:
@@ -219,6 +239,14 @@ class NodeWatch:
         if node.joining or (vitals is not None and not vitals.counts):
             return "joining"
         return "draining" if node.draining else "up"
+
+
+def _has_cluster_secret(node: Node, vitals: Vitals | None, *, has_key: bool) -> bool | None:
+    if not is_worker(node):
+        return None
+    if not has_key:
+        return True
+    return vitals.has_cluster_secret if vitals else None
 
 
 def _is_led(status: ReplicaStatus) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.errors import NotReady, StoreError
 from croncord.pacing import paced
 from croncord.ports import Vault
@@ -9,7 +10,7 @@ from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import View
 from croncord.state.access_commands import Reseal, Resealed
-from croncord.state.sealed_values import sealed_values
+from croncord.state.sealed_values import SealedValue, sealed_values
 
 _BATCH_BYTES = 256 * 1024
 """About how much is agreed on at once."""
@@ -20,7 +21,8 @@ class ResealReport(View, frozen=True, kw_only=True):
 
     `resealed` counts the re-encrypted values, and `current` counts those that already used the
     current cluster secret. `unreadable` lists values that could not be decrypted and must be set
-    again.
+    again. The keys of workers are reported separately: `resealed_worker_keys` counts the re-encrypted
+    ones, and `unreadable_workers` names the workers whose key could not be decrypted.
     """
 
     resealed: int
@@ -28,6 +30,8 @@ class ResealReport(View, frozen=True, kw_only=True):
     """Sealed with the present secret already."""
     unreadable: list[str]
     """Sealed with a secret that the asked node does not have; they have to be set again."""
+    resealed_worker_keys: int
+    unreadable_workers: list[str]
 
 
 async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller) -> ResealReport:
@@ -35,22 +39,44 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
     caller.require("admin")
     if vault is None:
         raise NotReady("this node has no encryption key, so it cannot re-encrypt secrets")
-    key_id, current, unreadable = vault.key_id, 0, []
-    values: list[Resealed] = []
-    async for name, sealed, sealed_with in paced(list(sealed_values(await state_client.read()))):
-        if sealed_with == key_id:
-            current += 1
+    state = await state_client.read()
+    values = list(sealed_values(state))
+    secrets = [it for it in values if not it.name.startswith(WORKER_KEY_SEAL)]
+    keys = [it for it in values if it.name.startswith(WORKER_KEY_SEAL)]
+    worker_by_key = {
+        seal_name(it.name, it.current.id): it.name for it in state.workers.values() if it.current
+    }
+    resealed, unreadable = await _reseal_values(state_client, vault, caller, secrets)
+    resealed_keys, unreadable_keys = await _reseal_values(state_client, vault, caller, keys)
+    return ResealReport(
+        resealed=resealed,
+        current=sum(it.key_id == vault.key_id for it in secrets),
+        unreadable=sorted(unreadable),
+        resealed_worker_keys=resealed_keys,
+        unreadable_workers=sorted(
+            worker_by_key[it] for it in unreadable_keys if it in worker_by_key
+        ),
+    )
+
+
+async def _reseal_values(
+    state_client: StateClient, vault: Vault, caller: Caller, values: list[SealedValue]
+) -> tuple[int, list[str]]:
+    """Return how many values were re-encrypted, and the names of those that cannot be decrypted."""
+    changes, unreadable = [], []
+    async for name, sealed, key_id in paced(values):
+        if key_id == vault.key_id:
             continue
         try:
             new = vault.seal(name, vault.open(name, sealed))
         except StoreError:
-            unreadable.append(name)  # told to who asks: only they can set it again
+            unreadable.append(name)
             continue
-        values.append(Resealed(name=name, old=sealed, new=new))
+        changes.append(Resealed(name=name, old=sealed, new=new))
     done = 0
-    for batch in _batches(values):
-        done += await _agree(state_client, caller, key_id, batch)
-    return ResealReport(resealed=done, current=current, unreadable=sorted(unreadable))
+    for batch in _batches(changes):
+        done += await _agree(state_client, caller, vault.key_id, batch)
+    return done, unreadable
 
 
 async def _agree(

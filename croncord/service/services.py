@@ -30,9 +30,12 @@ from croncord.service.imports import ImportService
 from croncord.service.job_addresses import JobAddressService
 from croncord.service.job_check import SyntaxCheck
 from croncord.service.jobs import JobService
+from croncord.service.join_tokens import JoinTokenService
 from croncord.service.level import LevelService
 from croncord.service.membership import MembershipService
 from croncord.service.metrics import MetricsService
+from croncord.service.node_secrets import NodeSecretsService
+from croncord.service.node_trust import NodeTrustService
 from croncord.service.notifications import NotificationService
 from croncord.service.patterns import PatternChecker
 from croncord.service.people import PeopleService
@@ -107,7 +110,10 @@ class Services:
             state_client, name, ledger=ledger, logs=logs, audit=audit, peers=peers
         )
         self.drills = DrillService(state_client, name, peers, freeze)
-        self.membership = MembershipService(state_client, name, invitations, authority)
+        self.membership = MembershipService(state_client, name)
+        self.join_tokens = JoinTokenService(state_client, name, invitations, authority)
+        self.node_trust = NodeTrustService(state_client, self.cluster, vault)
+        self.node_secrets = NodeSecretsService(state_client, vault, node_reports)
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(state_client, invitations, keys, authority)
         given_files = GivenFilesService(state_client, logs, name)

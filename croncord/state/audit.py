@@ -6,7 +6,7 @@ program asked for it.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -291,11 +291,27 @@ def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _T
     return _Told("node.introduce", f"node:{node.name}", detail)
 
 
-def _remove_node(state: ClusterState, command: c.RemoveNode, _outcome: Outcome) -> _Told:
-    if command.deregisters:
-        return _Told("node.deregister", f"node:{command.name}")
-    forced = reworded(state.level, "forced", before="with runs in hand")
-    return _Told("node.remove", f"node:{command.name}", forced if command.force else "")
+def _remove_node(state: ClusterState, command: c.RemoveNode, outcome: Outcome) -> _Told:
+    details = []
+    if command.force and not command.deregisters:
+        details.append(reworded(state.level, "forced", before="with runs in hand"))
+    if outcome.refusal is None and state.level >= 4:
+        details += _removal_details(state, command)
+    action = "node.deregister" if command.deregisters else "node.remove"
+    return _Told(action, f"node:{command.name}", "; ".join(details))
+
+
+def _removal_details(state: ClusterState, command: c.RemoveNode) -> Iterator[str]:
+    """Yield what an admin needs after the state has forgotten the removed node."""
+    for record in state.removed.values():
+        if (record.name, record.at) != (command.name, command.at):
+            continue
+        if record.join_token:
+            yield f"join token {record.join_token}" + (" revoked" if command.revokes_token else "")
+        if record.secrets is None or record.had_cluster_secret:
+            yield "had the cluster secret"
+        if record.secrets:
+            yield f"received secrets ({len(record.secrets)}): {', '.join(record.secrets)}"
 
 
 def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outcome) -> _Told:

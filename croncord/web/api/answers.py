@@ -6,7 +6,7 @@ import msgspec
 
 from croncord.domain.credentials import Grant, Scope
 from croncord.domain.health import Verdict
-from croncord.domain.model import JobSpec, NodeRole
+from croncord.domain.model import JobSpec
 from croncord.service.backfills import BackfillView
 from croncord.service.calendars import CalendarView
 from croncord.service.edits import TickChanges
@@ -34,24 +34,6 @@ class JobPage(View, frozen=True, kw_only=True):
     total: int
     states: dict[str, int]
     """Jobs by state, as if `state` had not been asked for."""
-
-
-class JoinTokenAnswer(View, frozen=True, kw_only=True):
-    """A new join token, which is shown only once.
-
-    `command` is the command to run on the new node. `settings` is the equivalent configuration for
-    a package installation.
-    """
-
-    token: str
-    role: NodeRole
-    uses: int
-    """How many machines may join with it."""
-    expires_at: Time
-    command: str
-    """What to run on the new machine."""
-    settings: str
-    """Or what to add to the settings of its package; empty where only this machine reaches the nodes."""
 
 
 class FieldChange(View, frozen=True, kw_only=True):

@@ -6,8 +6,8 @@ from croncord.domain.model import Value
 from croncord.service.backup import BackupOrder
 from croncord.service.cluster import ClusterView
 from croncord.service.level import LevelView
-from croncord.service.membership import NewJoinToken
-from croncord.web.api.answers import JoinTokenAnswer, Leader, Paused
+from croncord.service.node_trust import NodeKeyPolicy, NodeKeysView
+from croncord.web.api.answers import Leader, Paused
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.stream import send_bytes
 
@@ -44,11 +44,17 @@ async def transfer_leader(call: Call[NoQuery]) -> web.Response:
     return json_answer(await call.services.cluster.transfer_leader(call.caller))
 
 
-async def join_token(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/join-token."""
-    wanted = await call.fields(optional=True)
-    made = await call.services.membership.create_join_token(call.caller, wanted)
-    return json_answer(made, status=201)
+async def node_keys(call: Call[ReadQuery]) -> web.Response:
+    """GET /cluster/node-keys."""
+    stale = bool(call.query.stale)
+    return json_answer(await call.services.node_trust.keys(call.caller, stale=stale))
+
+
+async def require_node_keys(call: Call[NoQuery]) -> web.Response:
+    """PUT /cluster/node-keys."""
+    body = await call.body(NodeKeyPolicy)
+    policy = await call.services.node_trust.require_keys(call.caller, is_required=body.required)
+    return json_answer(policy)
 
 
 async def backup(call: Call[NoQuery]) -> web.StreamResponse:
@@ -166,14 +172,20 @@ ENDPOINTS = (
         media=("application/octet-stream",),
     ),
     Endpoint(
-        method="POST",
-        path=CLUSTER + "/join-token",
-        handler=join_token,
-        summary="Create a join token for adding a node. The token is returned only in this "
-        "response",
+        method="GET",
+        path=CLUSTER + "/node-keys",
+        handler=node_keys,
+        summary="Get the policy for worker credentials",
+        query=ReadQuery,
+        answer=NodeKeysView,
+    ),
+    Endpoint(
+        method="PUT",
+        path=CLUSTER + "/node-keys",
+        handler=require_node_keys,
+        summary="Refuse workers that use the cluster secret, or accept them again",
         role="admin",
-        body=NewJoinToken,
-        answer=JoinTokenAnswer,
-        status=201,
+        body=NodeKeyPolicy,
+        answer=NodeKeysView,
     ),
 )

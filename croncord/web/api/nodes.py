@@ -7,6 +7,8 @@ from aiohttp import web
 from croncord.domain.model import Freeze, Value
 from croncord.service.cluster import WantedLogLevel
 from croncord.service.node_filter import CurrentRole, NodeFilter, NodeState
+from croncord.service.node_secrets import NodeSecretsView
+from croncord.service.node_trust import AcceptedLabels, Reservation
 from croncord.service.node_views import NodeView
 from croncord.service.views import View
 from croncord.web.api.answers import NodeList
@@ -67,6 +69,25 @@ async def set_log_level(call: Call[NoQuery]) -> web.Response:
     return json_answer(node)
 
 
+async def accept_labels(call: Call[NoQuery]) -> web.Response:
+    """POST /nodes/{name}/accept."""
+    body = await call.body(AcceptedLabels)
+    node = await call.services.node_trust.accept_labels(call.caller, call.part("name"), body.labels)
+    return json_answer(node)
+
+
+async def reserve(call: Call[NoQuery]) -> web.Response:
+    """PUT /nodes/{name}/reservation."""
+    body = await call.body(Reservation)
+    node = await call.services.node_trust.reserve(call.caller, call.part("name"), body.only_for)
+    return json_answer(node)
+
+
+async def secrets(call: Call[NoQuery]) -> web.Response:
+    """GET /nodes/{name}/secrets."""
+    return json_answer(await call.services.node_secrets.of(call.caller, call.part("name")))
+
+
 class Frozen(View, frozen=True, kw_only=True):
     """Confirms a failover drill: the node freezes in half a second, for the number of seconds shown."""
 
@@ -87,11 +108,15 @@ class RemoveQuery(Value, frozen=True, kw_only=True):
 
     force: bool = False
     """Also when it has runs in hand: they are lost, or launched elsewhere as their jobs say."""
+    revoke_token: bool = False
+    """Also revoke the join token that admitted it."""
 
 
 async def remove(call: Call[RemoveQuery]) -> web.Response:
     """DELETE /nodes/{name}."""
-    await call.services.membership.remove(call.caller, call.part("name"), force=call.query.force)
+    await call.services.membership.remove(
+        call.caller, call.part("name"), force=call.query.force, revoke_token=call.query.revoke_token
+    )
     return no_content()
 
 
@@ -117,7 +142,7 @@ ENDPOINTS = (
         path=NODE,
         handler=remove,
         summary="Permanently remove a node from the cluster. The response is sent once the node "
-        "no longer counts as a voter",
+        "no longer counts as a voter. `revoke_token` also revokes the join token that admitted it",
         query=RemoveQuery,
         role="admin",
         status=204,
@@ -137,6 +162,32 @@ ENDPOINTS = (
         summary="Undrain a node, so that it accepts new runs again",
         role="admin",
         answer=NodeView,
+    ),
+    Endpoint(
+        method="POST",
+        path=NODE + "/accept",
+        handler=accept_labels,
+        summary="Accept the labels that a worker has requested",
+        role="admin",
+        body=AcceptedLabels,
+        answer=NodeView,
+    ),
+    Endpoint(
+        method="PUT",
+        path=NODE + "/reservation",
+        handler=reserve,
+        summary="Reserve a node for jobs with certain tags, or end its reservation",
+        role="admin",
+        body=Reservation,
+        answer=NodeView,
+    ),
+    Endpoint(
+        method="GET",
+        path=NODE + "/secrets",
+        handler=secrets,
+        summary="List the secrets that a node has received, also after its removal",
+        role="admin",
+        answer=NodeSecretsView,
     ),
     Endpoint(
         method="PUT",

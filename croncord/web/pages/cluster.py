@@ -60,7 +60,7 @@ class ClusterPage:
 
     async def join_token(self, request: web.Request) -> web.Response:
         """Make a join token and show, this once, what to run on the new machine."""
-        made = await self._frame.services.membership.create_join_token(auth.caller(request), {})
+        made = await self._frame.services.join_tokens.create(auth.caller(request), {})
         return await self._show(request, made)
 
     async def _show(self, request: web.Request, invitation: Json | None) -> web.Response:

@@ -3,13 +3,16 @@
 from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 from multidict import MultiDict
 
-from croncord.errors import Invalid
+from croncord.errors import Invalid, Malformed
 from croncord.service.filters import values_of
 from croncord.service.node_filter import NodeFilter
+from croncord.service.node_trust import AcceptedLabels
 from croncord.typed_text import pairs_in, pairs_text
 from croncord.web import auth
 from croncord.web.format import count
@@ -54,6 +57,9 @@ class NodePages:
             web.post("/nodes/{name}/drain", self.drain_one),
             web.post("/nodes/{name}/undrain", self.undrain_one),
             web.post("/nodes/{name}/remove", self.remove),
+            web.post("/nodes/{name}/accept", self.accept_labels),
+            web.get("/nodes/{name}/secrets", self.secrets),
+            web.post("/join-tokens/{id}/revoke", self.revoke_join_token),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -79,7 +85,10 @@ class NodePages:
         running = await self._frame.services.runs.list(
             caller, state="running", limit=_RUNNING_SHOWN, stale=True
         )
+        is_admin = caller.may("admin")
+        tokens = await self._frame.services.join_tokens.unexpired(caller) if is_admin else []
         context |= {
+            "join_tokens": [token for token in tokens if token["uses_left"] != 0],
             "running": running["items"],
             "nodes": [] if groups else page["items"],
             "groups": page["items"] if groups else [],
@@ -131,13 +140,45 @@ class NodePages:
         return see_other(await _list_before(request), f"Resumed {name}. It accepts new runs again.")
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Take the node out of the cluster."""
-        name = request.match_info["name"]
-        force = (await form_of(request)).get("force") == "on"
-        await self._frame.services.membership.remove(auth.caller(request), name, force=force)
-        return see_other(
-            "/nodes", f"Node {name} removed. It can rejoin only with an empty data directory."
+        """Remove the node, then show the secrets that it has received."""
+        caller, name = auth.caller(request), request.match_info["name"]
+        form, services = await form_of(request), self._frame.services
+        await services.membership.remove(
+            caller,
+            name,
+            force=form.get("force") == "on",
+            revoke_token=form.get("revoke_token") == "on",
         )
+        is_remembered = any(it.name == name for it in services.replica.state.removed.values())
+        return see_other(
+            f"/nodes/{quote(name, safe='')}/secrets" if is_remembered else "/nodes",
+            f"Node {name} removed. It can rejoin only with an empty data directory.",
+        )
+
+    async def secrets(self, request: web.Request) -> web.Response:
+        """Show the secrets that a current or removed node has received."""
+        name = request.match_info["name"]
+        report = await self._frame.services.node_secrets.of(auth.caller(request), name)
+        return await self._frame.page(request, "node_secrets.html", {"report": report})
+
+    async def accept_labels(self, request: web.Request) -> web.Response:
+        """Accept the labels that the dialog has shown."""
+        caller, name = auth.caller(request), request.match_info["name"]
+        caller.require("admin")
+        try:
+            shown_labels = str((await form_of(request)).get("shown", ""))
+            labels = msgspec.json.decode(shown_labels, type=AcceptedLabels).labels
+        except (msgspec.DecodeError, UnicodeError):
+            raise Malformed("the form has no valid labels", hint="Reload the page.") from None
+        await self._frame.services.node_trust.accept_labels(caller, name, labels)
+        return see_other(await _list_before(request), f"Accepted the labels of {name}.")
+
+    async def revoke_join_token(self, request: web.Request) -> web.Response:
+        """Revoke a join token."""
+        await self._frame.services.join_tokens.revoke(
+            auth.caller(request), request.match_info["id"]
+        )
+        return see_other("/nodes", "Join token revoked. The nodes that it admitted stay.")
 
 
 async def _list_before(request: web.Request) -> str:

@@ -36,7 +36,7 @@ async def door(office):
 
 
 async def token(office, **fields):
-    made = await office.services.membership.create_join_token(ADMIN, fields)
+    made = await office.services.join_tokens.create(ADMIN, fields)
     return made["token"]
 
 
@@ -171,7 +171,7 @@ async def test_who_cannot_be_let_in_is_told_why(tmp_path, office, door, fields, 
 
 async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(office, tmp_path):
     office.authority = AUTHORITY.pem.decode()
-    made = await office.services.membership.create_join_token(ADMIN, {})
+    made = await office.services.join_tokens.create(ADMIN, {})
     (tmp_path / "croncord.toml").write_text(made["settings"])
     told = load_settings({"data_dir": str(tmp_path), **HERE}, {}, tmp_path / "croncord.toml")
     assert told.join == ("http://n1.example:8470", "http://n2.example:8470")
@@ -191,7 +191,7 @@ async def test_a_machine_is_told_the_authority_of_a_cluster_that_requires_tls(
 
 async def test_a_machine_without_a_certificate_is_told_how_to_get_one(tmp_path, office, door):
     office.authority = AUTHORITY.pem.decode()
-    made = await office.services.membership.create_join_token(ADMIN, {})
+    made = await office.services.join_tokens.create(ADMIN, {})
     assert made["command"].endswith("--tls-cert cert.pem --tls-key key.pem")
     with pytest.raises(ConfigError, match=r"requires TLS.*init-tls --name n9"):
         await place_of(tmp_path, door, join_token=made["token"])
