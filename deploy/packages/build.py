@@ -1,7 +1,7 @@
 """Build a Debian or RPM package: `make deb`, `make rpm`.
 
 The package contains a virtual environment, /usr/lib/croncord, built from a wheelhouse for the target system's
-Python. Nothing has to be compiled on the target system.
+Python. Nothing has to be compiled on the target system. The SBOM is in the package and beside it.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import tempfile
 from pathlib import Path
 
 from help_files import write_help_files
+from sbom import sbom_of
 
 from croncord.daemon.service_unit import write_unit
 
@@ -44,13 +45,18 @@ def main() -> None:
         tree = Path(temporary, "tree")
         install_program(tree / HOME, args.python, args.wheelhouse)
         version = version_in(tree / HOME)
+        site = next((tree / HOME).glob("lib/*/site-packages"))
+        sbom = sbom_of(site, ROOT / "pyproject.toml", version)
+        write(tree / HOME / "sbom.cdx.json", sbom)
         zsh = "vendor-completions" if args.kind == "deb" else "site-functions"
         add_system_files(tree, version, zsh_place=Path("usr/share/zsh", zsh))
         # `~` sorts before the release, as `.dev` does for Python.
         version = version.replace(".dev", "~dev")
         build = build_deb if args.kind == "deb" else build_rpm
         (ROOT / "dist").mkdir(exist_ok=True)
-        print(build(tree, version, args.release, args.python))  # noqa: T201
+        package = build(tree, version, args.release, args.python)
+        write(Path(f"{package}.cdx.json"), sbom)
+        print(package)  # noqa: T201
 
 
 def install_program(home: Path, python: str, wheelhouse: Path) -> None:
@@ -117,7 +123,7 @@ def build_deb(tree: Path, version: str, release: str, python: str) -> Path:
     write(control / "conffiles", "/etc/croncord/croncord.toml\n")
     for name in ("postinst", "prerm", "postrm"):
         write(control / name, (HERE / "deb" / name).read_text(), mode=0o755)
-    for older in (ROOT / "dist").glob(f"croncord_*+{release}_{architecture}.deb"):
+    for older in (ROOT / "dist").glob(f"croncord_*+{release}_{architecture}.deb*"):
         older.unlink()  # the image, and Ansible's hosts, get the one that is there
     package = ROOT / "dist" / f"croncord_{version}+{release}_{architecture}.deb"
     run("dpkg-deb", "--root-owner-group", "-Zxz", "-z3", "--build", str(tree), str(package))
@@ -135,7 +141,7 @@ def build_rpm(tree: Path, version: str, release: str, python: str) -> Path:
         "wanted_dist": f".{release}",
         "wanted_python": python,
     }
-    for older in (ROOT / "dist").glob(f"croncord-*.{release}.{platform.machine()}.rpm"):
+    for older in (ROOT / "dist").glob(f"croncord-*.{release}.{platform.machine()}.rpm*"):
         older.unlink()
     options = [f"--define={name} {value}" for name, value in defined.items()]
     run("rpmbuild", "-bb", "--quiet", *options, str(HERE / "croncord.spec"))
