@@ -62,7 +62,7 @@ class OwnKey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class KeyClaim(NamedTuple):
-    """The words of the header `Croncord-Worker`. Nothing in it is proven yet."""
+    """The percent-encoded words of the header `Croncord-Worker`. Nothing in it is proven yet."""
 
     name: str
     key: str
@@ -140,7 +140,7 @@ class Attach(Question, frozen=True, kw_only=True):
 
 
 class RenewKey(Question, frozen=True, kw_only=True):
-    """Ask for the next key. The answer is an `OwnKey`, masked with its id as the label, or None."""
+    """Ask for the next key. The answer is `NextKey`."""
 
 
 class Propose(Question, frozen=True, kw_only=True):
@@ -220,6 +220,12 @@ class Decided(msgspec.Struct, frozen=True):
 
     code: str = ""
     message: str = ""
+
+
+class NextKey(msgspec.Struct, frozen=True):
+    """The worker's next key, masked with its id as the label; None if no rotation is due."""
+
+    key: OwnKey | None
 
 
 class Pieces(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ import msgspec
 from croncord import __version__
 from croncord.clock import Clock
 from croncord.config import Settings, read_secret
-from croncord.daemon.data_dir import ClusterRecord, DataDir
+from croncord.daemon.data_dir import ClusterRecord, DataDir, cluster_secret
 from croncord.daemon.joining import Joiner
 from croncord.domain.level import LEVEL
 from croncord.domain.model import NodeRole
@@ -43,7 +43,7 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
     """
     standing.check_not_removed()
     founders = {peer.name: peer.raft for peer in settings.peers}
-    secret = read_secret(settings.secret_file) if settings.secret_file else standing.secret()
+    secret = cluster_secret(settings, standing)
     other = settings.accept_secret_file
     accepted = (read_secret(other, "accept_secret_file"),) if other else ()
     record = standing.record()
@@ -51,17 +51,8 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
         founders = {}
     others = {name: raft for name, raft in record.members.items() if name != settings.name}
     if not founders and not standing.has_journal and (settings.join or others):
-        answer = await _join(settings, record, clock, secret)
-        if settings.secret_file is None:
-            standing.keep_secret(answer.secret)
-        if answer.certificate_authority:
-            standing.keep_authority(answer.certificate_authority)
-        secret = answer.secret
-        others = answer.members
-        record = ClusterRecord(
-            cluster_id=answer.cluster_id, role=answer.role, members=others, urls=answer.urls
-        )
-        standing.keep_record(record)
+        answer = await join(settings, standing, clock)
+        secret, others, record = answer.secret, answer.members, standing.record()
     elif settings.join and not others and record.role is None:
         await _check_same_cluster(settings, record, clock, secret)
         # No error: a node that was told to go on alone may keep its command line.
@@ -112,7 +103,25 @@ async def _check_same_cluster(
         await peers.stop()
 
 
-async def _join(
+async def join(settings: Settings, standing: DataDir, clock: Clock) -> JoinAnswer:
+    """Join the cluster and store its answer in the data directory. Raises ConfigError."""
+    answer = await _ask_to_join(
+        settings, standing.record(), clock, cluster_secret(settings, standing)
+    )
+    if answer.secret and settings.secret_file is None:
+        standing.keep_secret(answer.secret)
+    standing.keep_worker_key(answer.worker_key)
+    if answer.certificate_authority:
+        standing.keep_authority(answer.certificate_authority)
+    standing.keep_record(
+        ClusterRecord(
+            cluster_id=answer.cluster_id, role=answer.role, members=answer.members, urls=answer.urls
+        )
+    )
+    return answer
+
+
+async def _ask_to_join(
     settings: Settings, record: ClusterRecord, clock: Clock, secret: bytes | None
 ) -> JoinAnswer:
     token = settings.read_join_token()

@@ -1,6 +1,7 @@
 """What the data directory remembers of the node's place in a cluster, besides the journal.
 
 cluster.secret   the cluster secret, made here or received on joining (mode 0600)
+worker.key       the key of a worker, which has it instead of the cluster secret (mode 0600)
 cluster-ca.pem   the authority of the nodes' certificates, received on joining
 node.json        who this node is: its name and addresses
 cluster.json     the other nodes as last known, so that a restart needs no --join
@@ -21,11 +22,13 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from croncord.config import Settings, read_secret
 from croncord.domain.model import Instant, Node, NodeRole
 from croncord.domain.preview import iso_utc
 from croncord.errors import ConfigError, NodeRemoved, StoreError
 from croncord.node_identity import KnownPlace, NodeIdentity, unknown_place
 from croncord.reasons import os_error_text
+from croncord.worker_messages import OwnKey
 
 log = logging.getLogger(__name__)
 
@@ -58,6 +61,8 @@ class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Names this directory if it is a worker's, or is to be; that of a member has one in its journal."""
     joins_anew: bool = False
     """Whether it was a worker's and is to be a member's: it founds nothing, whatever the settings say."""
+    worker_disk: str = ""
+    """The `disk` that it had as a worker, so that it can stay one if it is not admitted as a member."""
     lost: tuple[str, ...] = ()
     """Nodes that a person gave up when this one was told to go on alone; still to be removed."""
 
@@ -73,7 +78,7 @@ class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
 def removal_of(name: str) -> str:
     """Return what a node says that was removed."""
     return (
-        f"{name} was removed from the cluster. It has deleted its copy of the cluster secret and is shutting down. "
+        f"{name} was removed from the cluster. It has deleted its credentials and is shutting down. "
         "Scripts that are already running on this host keep running."
     )
 
@@ -84,6 +89,7 @@ class DataDir:
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self.secret_file = data_dir / "cluster.secret"
+        self._key_file = data_dir / "worker.key"
         self.authority_file = data_dir / "cluster-ca.pem"
         self._identity_file = data_dir / "node.json"
         self._record_file = data_dir / "cluster.json"
@@ -132,6 +138,25 @@ class DataDir:
     def keep_secret(self, secret: bytes) -> None:
         """Store the cluster secret, durably and for this user only."""
         write_private(self.secret_file, secret + b"\n")
+
+    def worker_key(self) -> OwnKey | None:
+        """Return the worker's own key. Raises ConfigError."""
+        try:
+            return msgspec.json.decode(self._key_file.read_bytes(), type=OwnKey)
+        except FileNotFoundError:
+            return None
+        except (OSError, msgspec.MsgspecError) as error:
+            raise ConfigError(
+                f"{self._key_file}: {error}",
+                hint=f"If the file is damaged, move {self._data_dir} away and join with a new join token.",
+            ) from None
+
+    def keep_worker_key(self, key: OwnKey | None) -> None:
+        """Store the worker's own key durably, or delete it."""
+        if key is None:
+            self._key_file.unlink(missing_ok=True)
+        else:
+            write_private(self._key_file, msgspec.json.encode(key))
 
     def keep_authority(self, pem: str) -> None:
         """Store the authority that the cluster told of."""
@@ -201,7 +226,29 @@ class DataDir:
     def become_members(self) -> None:
         """Note that this is a worker's directory no more: whoever starts in it asks to be let in."""
         record = self.record()
-        self.keep_record(msgspec.structs.replace(record, role=None, disk="", joins_anew=True))
+        self.keep_record(
+            msgspec.structs.replace(
+                record, role=None, disk="", joins_anew=True, worker_disk=record.disk
+            )
+        )
+
+    def stay_worker(self) -> None:
+        """Undo `become_members`, if the cluster has not admitted the node as a member since."""
+        record = self.record()
+        if record.joins_anew and record.worker_disk and self._key_file.exists():
+            self.keep_record(
+                msgspec.structs.replace(
+                    record, role="worker", disk=record.worker_disk, joins_anew=False, worker_disk=""
+                )
+            )
+
+    def deregister(self) -> None:
+        """Forget the identity of an ephemeral worker, so that its next start joins again."""
+        record = self.record()
+        self.keep_record(
+            ClusterRecord(cluster_id=record.cluster_id, urls=record.urls, joins_anew=True)
+        )
+        self.keep_worker_key(None)
 
     @property
     def is_workers(self) -> bool:
@@ -226,9 +273,14 @@ class DataDir:
             return
         note = RemovalNote(name=name, cluster_id=record.cluster_id, at=at)
         write_private(self._removed_file, msgspec.json.encode(note))
-        for path in (self.secret_file, self.authority_file, self._record_file):
+        for path in (self.secret_file, self._key_file, self.authority_file, self._record_file):
             with contextlib.suppress(FileNotFoundError):
                 path.unlink()
+
+
+def cluster_secret(settings: Settings, standing: DataDir) -> bytes | None:
+    """Return the configured cluster secret, or else the stored one. Raises ConfigError."""
+    return read_secret(settings.secret_file) if settings.secret_file else standing.secret()
 
 
 def place_of(data_dir: Path) -> KnownPlace:

@@ -19,6 +19,7 @@ from croncord.errors import CronCordError
 from croncord.node.agent import Agent
 from croncord.node.vitals import VitalsProbe
 from croncord.service.membership import MembershipService
+from croncord.service.worker_keys import WorkerKeys
 from croncord.state.port import Replica
 
 RETRY_SECONDS: Final = 2.0
@@ -30,6 +31,7 @@ async def become_worker(
     *,
     replica: Replica,
     membership: MembershipService,
+    keys: WorkerKeys,
     only_here: OnlyHere,
     agent: Agent,
     probe: VitalsProbe,
@@ -48,6 +50,8 @@ async def become_worker(
         record = standing.record()
         disk = record.disk or secrets.token_hex(8)
         standing.keep_record(msgspec.structs.replace(record, disk=disk))
+        if replica.state.level >= 4:  # the cluster may not accept its secret from a worker
+            standing.keep_worker_key(await keys.next_key(replica.status().name, replaces=""))
         await membership.become_worker(disk)
 
     await _repeat(check, clock)

@@ -11,6 +11,7 @@ import secrets
 import signal
 import ssl
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final, NoReturn
 
@@ -21,31 +22,37 @@ from croncord.clock import SystemClock, to_milliseconds
 from croncord.config import Settings, read_secret
 from croncord.daemon.bootstrap import RETRY_SECONDS, prepare_data_dir, says_the_same
 from croncord.daemon.daemon_log import configure_log
-from croncord.daemon.data_dir import DataDir, removal_of, start_anew
+from croncord.daemon.data_dir import DataDir, cluster_secret, removal_of, start_anew
 from croncord.daemon.log_level import LevelInForce
 from croncord.daemon.service_manager import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.level import LEVEL
 from croncord.domain.model import Node
-from croncord.errors import ConfigError, CronCordError, NodeRemoved
+from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.last_failure import noting_failure
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import FileJournal
 from croncord.node.attachment import Attachment
 from croncord.node.cgroup_root import find_home, label_of
+from croncord.node.instance import instance_id
 from croncord.node.kill import boot_id
 from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.runner import ProcessRunner
 from croncord.node.vitals import VitalsProbe
+from croncord.node.worker_credentials import WorkerCredentials
 from croncord.node_identity import NodeIdentity
 from croncord.ports import Vault
 from croncord.reasons import os_error_text
-from croncord.state.commands import PutNode
-from croncord.tls.caller import calling_context
+from croncord.state.commands import PutNode, RemoveNode
+from croncord.tls.caller import calling_context, verifying_context
+from croncord.vitals import Vitals
+from croncord.worker_messages import Attach, Dismissed
 
 log = logging.getLogger(__name__)
 
 DRAIN_SECONDS: Final = 3.0
+DEREGISTER_SECONDS: Final = 5.0
+_MEMBER_ROLES: Final = ("voter", "observer")
 
 
 async def serve_worker(
@@ -59,16 +66,21 @@ async def serve_worker(
     with prepare_data_dir(settings.data_dir), noting_failure(settings.data_dir, SystemClock().now):
         standing = DataDir(settings.data_dir)
         standing.check_not_removed()
+        standing.stay_worker()
         if not standing.is_workers:
             await _join(settings, standing)
         _note_who_it_is(settings, standing)
         log.info("starting CronCord %s as worker %s", __version__, settings.name)
-        return await Worker(settings, standing, say, reread).run()
+        environment, worker = dict(os.environ), Worker(settings, standing, say, reread)
+        status = await worker.run()
+    if worker.starts_again:
+        start_anew(environment)
+    return status
 
 
 async def _join(settings: Settings, standing: DataDir) -> NoReturn:
     """Have the cluster let this machine in, then start anew: what only that takes is let go of."""
-    from croncord.daemon.cluster_entry import find_place  # noqa: PLC0415  # see above
+    from croncord.daemon.cluster_entry import join  # noqa: PLC0415  # see above
     from croncord.daemon.renewal import node_tls  # noqa: PLC0415  # likewise
 
     if not settings.join and not standing.record().joins_anew:
@@ -78,7 +90,7 @@ async def _join(settings: Settings, standing: DataDir) -> NoReturn:
         )
     clock = SystemClock()
     node_tls(settings, clock, told_authority=standing.authority_file)  # what cannot be used is told
-    await find_place(settings, standing, clock)
+    await join(settings, standing, clock)
     log.info("%s joined the cluster", settings.name)
     start_anew(os.environ)
 
@@ -137,22 +149,24 @@ class Worker:
         self._reread = reread
         self._clock = SystemClock()
         self._record = standing.record()
-        given = settings.secret_file
-        secret = read_secret(given) if given else standing.secret()
-        if secret is None:
-            raise ConfigError(
-                "this worker was started without the cluster secret",
-                hint="Start the worker with the same --secret-file as before.",
-            )
+        self._credentials = self._read_credentials()
         other = settings.accept_secret_file
-        accepted = (read_secret(other, "accept_secret_file"),) if other else ()
-        self._tls = self._caller_context()
+        accepted = read_secret(other, "accept_secret_file") if other else None
+        # A member of a release before 0.4 sends secrets encrypted with the cluster secret.
+        cluster_secrets = [it for it in (self._credentials.cluster_secret, accepted) if it]
+        self._tls: ssl.SSLContext | None = None
+        self._tls_without_key: ssl.SSLContext | None = None
+        self._load_tls()
+        instance = instance_id(settings.data_dir)
         self._log_level = LevelInForce(settings.log_level, self._clock)
         self._attachment = Attachment(
-            name=settings.name,
-            disk=self._record.disk,
-            cluster_id=self._record.cluster_id,
-            secret=secret,
+            greeting=Attach(
+                name=settings.name,
+                disk=self._record.disk,
+                cluster_id=self._record.cluster_id,
+                instance=instance,
+            ),
+            credentials=self._credentials,
             clock=self._clock,
             urls=(*self._record.urls, *settings.join),
             tls=self._context_for,
@@ -182,10 +196,49 @@ class Worker:
             journal=self._journal,
             offset=self._attachment.ahead_of_leader_ms,
             pressure=lambda: self._probe.pressure,
-            vault=_LateVault(secret, accepted),
+            vault=_LateVault(self._credentials.session_key, cluster_secrets),
+            instance=instance,
             ended_run=self._attachment.ended_run,
         )
+        self._is_dismissed = asyncio.Event()
+        self.starts_again = False
+        """Whether the process is to start again and join, as a member or as a new worker."""
         self._over: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+
+    def _read_credentials(self) -> WorkerCredentials:
+        """Raise ConfigError if they do not suffice for the role that this worker is to have."""
+        settings, standing = self._settings, self._standing
+        key, secret = standing.worker_key(), cluster_secret(settings, standing)
+        if key is None and secret is None:
+            raise ConfigError(
+                "this worker has no key of its own, and was started without the cluster secret",
+                hint="Start the worker with the same --secret-file as before. If worker.key was "
+                f"lost, move {settings.data_dir} away and join with a new join token.",
+            )
+        if settings.role in _MEMBER_ROLES and secret is None and not settings.read_join_token():
+            raise ConfigError(
+                f"a worker needs a join token to become a member with the role {settings.role}",
+                hint=f"Run `croncord cluster join-token --role {settings.role} --name "
+                f"{settings.name}` on a member and pass the token in CRONCORD_JOIN_TOKEN, or start "
+                "this node with --role worker.",
+            )
+        return WorkerCredentials(
+            key=key,
+            cluster_secret=secret,
+            store_key=standing.keep_worker_key,
+            delete_secret=self._delete_secret,
+        )
+
+    def _delete_secret(self) -> bool:
+        given, stored = self._settings.secret_file, self._standing.secret_file
+        if given is None or given.resolve() != stored.resolve():
+            stored.unlink(missing_ok=True)
+        return given is None
+
+    def _measure(self, running_runs: int, applied_index: int) -> Vitals:
+        has_secret = self._credentials.cluster_secret or self._settings.accept_secret_file
+        vitals = self._probe.measure(running_runs, applied_index)
+        return msgspec.structs.replace(vitals, has_cluster_secret=bool(has_secret))
 
     async def run(self) -> int:
         """Work until told to end; scripts go on then."""
@@ -209,8 +262,9 @@ class Worker:
                     part.result()  # it broke: none ends by itself
             return await self._over
         finally:
-            liveness.ending(changes_role=self._standing.record().joins_anew)
+            liveness.ending(changes_role=self.starts_again)
             await self._agent.drain(timeout_seconds=DRAIN_SECONDS)
+            await self._deregister()
             for part in (*parts, watching):  # the agent first: it may have something to say
                 part.cancel()
                 await asyncio.wait([part])
@@ -219,11 +273,11 @@ class Worker:
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
-            self._attachment.run(self._probe.measure),
+            self._attachment.run(self._measure),
             self._introduce(),
             self._log_level.follow(self._settings.name, self._attachment),
         ]
-        if self._settings.role in {"voter", "observer"}:
+        if self._settings.role in _MEMBER_ROLES:
             parts.append(self._become_member())
         return parts
 
@@ -235,6 +289,7 @@ class Worker:
         )
         await self._agent.finish()
         self._standing.become_members()
+        self.starts_again = True
         self._end()
 
     async def _introduce(self) -> None:
@@ -272,34 +327,42 @@ class Worker:
         link = self._attachment.link
         runs = len(self._runner.in_hand())
         # The Ansible role matches on "connected to ".
-        status = f"connected to {link.url}" if link else "cannot reach any member"
+        failure = self._attachment.refusal or "cannot reach any member"
+        status = f"connected to {link.url}" if link else failure
         return f"{status}; active runs: {runs}"
 
     # TLS
 
-    def _caller_context(self) -> ssl.SSLContext | None:
-        """Return what members are called with. Raises ConfigError."""
-        settings, told = self._settings, self._standing.authority_file
-        authority = settings.tls_ca or (told if told.exists() else None)
-        if settings.tls_cert is None or settings.tls_key is None or authority is None:
-            if authority is not None:
-                raise ConfigError(
-                    "the cluster requires TLS, but this worker has no certificate",
-                    hint="Create one with `croncord cluster init-tls` on the host that has the cluster's CA, then "
-                    "start the worker with --tls-cert and --tls-key.",
-                )
-            return None
+    def _load_tls(self) -> None:
+        """Load the CA, and the certificate if the worker has no key yet. Raises ConfigError."""
+        settings, stored = self._settings, self._standing.authority_file
+        authority = settings.tls_ca or (stored if stored.exists() else None)
+        if authority is None:
+            return
+        name, path = "tls_ca", authority
         try:
-            return calling_context(settings.tls_cert, settings.tls_key, authority)
+            with_key, without_key = verifying_context(authority), None
+            if self._credentials.key is None:
+                if settings.tls_cert is None or settings.tls_key is None:
+                    raise ConfigError(
+                        "the cluster requires TLS, but this worker has no certificate",
+                        hint="A worker needs one until it has its own key, at cluster feature level 4. "
+                        "Create it with `croncord cluster init-tls` on the host that has the cluster's "
+                        "CA, then start the worker with --tls-cert and --tls-key.",
+                    )
+                name, path = "tls_cert", settings.tls_cert
+                without_key = calling_context(settings.tls_cert, settings.tls_key, authority)
         except (ssl.SSLError, OSError) as error:
             raise ConfigError(
-                f"tls_cert: {settings.tls_cert} cannot be used: {os_error_text(error)}",
-                hint="Use a certificate and key created by `croncord cluster init-tls`.",
+                f"{name}: {path} cannot be used: {os_error_text(error)}",
+                hint="Use the files created by `croncord cluster init-tls`.",
             ) from None
+        self._tls, self._tls_without_key = with_key, without_key
 
     def _context_for(self, url: str) -> ssl.SSLContext | None:
-        is_required = self._settings.tls_mode == "require"
-        return self._tls if is_required or url.startswith("https:") else None
+        if self._settings.tls_mode != "require" and not url.startswith("https:"):
+            return None
+        return self._tls if self._credentials.key else self._tls_without_key
 
     def _renew(self) -> None:
         """Take up another log level and certificate; what is wrong is logged and changes nothing."""
@@ -307,7 +370,7 @@ class Worker:
             settings = self._reread()
             configure_log(settings.log_level, settings.log_format)
             self._log_level.settings_say(settings.log_level)
-            self._tls = self._caller_context()
+            self._load_tls()
         except CronCordError as error:
             log.error("could not reload the configuration: %s", error.message)  # noqa: TRY400
         else:
@@ -319,11 +382,40 @@ class Worker:
         urls = tuple(members.values())
         self._standing.keep_record(msgspec.structs.replace(self._standing.record(), urls=urls))
 
-    def _leave(self) -> None:
+    async def _deregister(self) -> None:
+        """Remove an ephemeral worker that shuts down. With scripts running it may be a restart."""
         name = self._settings.name
-        self._standing.leave(name=name, at=self._clock.now())
-        self._say(removal_of(name))
-        self._end(NodeRemoved.exit_code)
+        node = self._attachment.state.nodes.get(name)
+        if node is None or not node.ephemeral_seconds or not self._standing.is_workers:
+            return
+        if self._agent.is_busy():
+            log.warning("this ephemeral worker stays registered, because it has active runs")
+            return
+        now = to_milliseconds(self._clock.now())
+        command = RemoveNode(at=now, by=f"node:{name}", name=name, force=True, deregisters=True)
+        try:
+            async with asyncio.timeout(DEREGISTER_SECONDS):
+                with suppress(OutcomeUnknown):  # the removal closes the connection
+                    await self._attachment.propose(command)
+                await self._is_dismissed.wait()
+        except (CronCordError, TimeoutError) as error:
+            if not self._is_dismissed.is_set():
+                log.warning("could not deregister: %s", error or "timed out")
+
+    def _leave(self, notice: Dismissed) -> None:
+        name = self._settings.name
+        if self._is_dismissed.is_set():
+            return
+        self._is_dismissed.set()
+        if notice.may_rejoin:
+            self._standing.deregister()
+            self._say(f"{name} has deregistered from the cluster")
+            self.starts_again = not self._over.done()
+            self._end()
+        else:
+            self._standing.leave(name=name, at=self._clock.now())
+            self._say(removal_of(name))
+            self._end(NodeRemoved.exit_code)
 
     def _end(self, status: int = 0) -> None:
         if not self._over.done():

@@ -166,10 +166,11 @@ class Agent:
     async def finish(self) -> None:
         """Claim nothing more; return when nothing is in hand and all results are agreed."""
         self._is_draining = True
-        while self._is_busy():
+        while self.is_busy():
             await self._clock.sleep(_DRAIN_LOOK_SECONDS)
 
-    def _is_busy(self) -> bool:
+    def is_busy(self) -> bool:
+        """Whether a run is claimed, running or not reported yet, or that is still unknown."""
         if not self._is_caught_up or self._claiming is not None or self._tasks:
             return True
         is_claimed = any(run.state is not RunState.PENDING for run in self._mine().values())

@@ -12,13 +12,15 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final, TypeVar
+from urllib.parse import urlsplit
 
 import msgspec
 
 from croncord.clock import Clock
 from croncord.domain.run import Run, milliseconds
-from croncord.errors import CronCordError, NoLeader
-from croncord.node.member_link import MemberLink, connect
+from croncord.errors import CronCordError, NoLeader, Unauthenticated, Unreachable
+from croncord.node.member_link import MemberLink, Route, connect
+from croncord.node.worker_credentials import WorkerCredentials
 from croncord.ports import LogKey
 from croncord.state.commands import AnyCommand, encode_command
 from croncord.state.port import ReplicaStatus
@@ -30,10 +32,14 @@ from croncord.worker_messages import (
     CatchUp,
     Decided,
     Dismissed,
+    DuplicateNode,
+    NextKey,
     Orders,
     Propose,
     Question,
+    RenewKey,
     Report,
+    Revoked,
     Told,
 )
 
@@ -46,6 +52,9 @@ PATIENCE_SECONDS_MAX: Final = 60.0
 RETRY_SECONDS: Final = 1.0
 CONNECTION_SECONDS: Final = 5.0
 """So long whoever has something to say waits for a connection."""
+KEY_CHECK_SECONDS: Final = 3600.0
+"""How often the worker asks whether its key is due for rotation."""
+KEY_RETRY_SECONDS: Final = 5.0
 _SAMPLES: Final = 5
 
 log = logging.getLogger(__name__)
@@ -59,24 +68,23 @@ class Attachment:
     def __init__(
         self,
         *,
-        name: str,
-        disk: str,
-        cluster_id: str,
-        secret: bytes,
+        greeting: Attach,
+        credentials: WorkerCredentials,
         clock: Clock,
         urls: Iterable[str],
         tls: Callable[[str], ssl.SSLContext | None],
         in_hand: Callable[[], Iterable[LogKey]],
         on_members: Callable[[Mapping[str, str]], None],
-        on_dismissed: Callable[[], None],
+        on_dismissed: Callable[[Dismissed], None],
     ) -> None:
         """`urls` are addresses of members; `tls` tells what an address is called with.
 
         `in_hand` returns the attempts that this worker takes care of. `on_members` gets the members'
         addresses by name when they change, `on_dismissed` is called when this worker was removed.
         """
-        self._name, self._disk, self._secret = name, disk, secret
-        self._greeting = Attach(name=name, disk=disk, cluster_id=cluster_id)
+        self._name, self._disk = greeting.name, greeting.disk
+        self._greeting = greeting
+        self._credentials = credentials
         self._clock = clock
         self._urls = tuple(urls)
         self._tls = tls
@@ -87,13 +95,19 @@ class Attachment:
         self._before: dict[str, Run] = {}
         self.members: dict[str, str] = {}
         """Web addresses of the nodes that keep outputs, by name."""
+        self.member = ""
+        """The member that sent the last orders."""
+        self.unreachable: set[str] = set()
+        """URLs whose last connection attempt failed. They are tried last."""
+        self.refusal = ""
+        """Why the cluster refuses this worker, while it does."""
         self.link: MemberLink | None = None
         """The connection to the member that it has its orders from."""
         self._connected = asyncio.Event()
         self._listeners: list[Callable[..., None]] = []
         self._offsets: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
         """How long an answer took, and how far ahead this machine's clock was by it."""
-        self._told = ""
+        self._logged: set[str] = set()
         self._patience_seconds = REPORT_SECONDS
         self._left = ""
         """The member that it was connected to last."""
@@ -165,13 +179,10 @@ class Attachment:
         """Stay connected for ever, telling every second how the machine is; cancel to stop."""
         try:
             while True:
-                for url in self._in_turn():
-                    if await self._open(url):
-                        break
+                if await self._attach():
+                    await self._report(measure)
                 else:
                     await self._clock.sleep(RETRY_SECONDS)
-                    continue
-                await self._report(measure)
         finally:
             if self.link is not None:
                 await self.link.close()
@@ -187,21 +198,36 @@ class Attachment:
 
         now = sorted(self.members.values(), key=place)
         all_urls = dict.fromkeys((*now, *sorted(self._urls, key=place)))
-        return sorted(all_urls, key=lambda url: url == self._left)
+        return sorted(all_urls, key=lambda url: (url in self.unreachable, url == self._left))
 
-    async def _open(self, url: str) -> bool:
-        greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self._in_hand()))
-        try:
-            self.link = await self._connect(url, greeting, self._take)
-        except CronCordError as error:
-            if error.message != self._told:
-                log.warning("cannot connect to a cluster member: %s. %s", error.message, error.hint)
-            self._told = error.message
-            return False
-        self._connected.set()
-        log.info("connected to %s", url)
-        self._told = ""
-        return True
+    async def _attach(self) -> bool:
+        """Try the members in turn; return whether one has accepted this worker."""
+        refusal = ""
+        for url in self._in_turn():
+            greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self._in_hand()))
+            try:
+                self.link = await self._connect(url, greeting, self._take)
+            except Revoked as error:
+                self._on_dismissed(Dismissed(may_rejoin=error.may_rejoin))
+                break
+            except CronCordError as error:
+                if error.message not in self._logged:
+                    self._logged.add(error.message)
+                    log.warning(
+                        "cannot connect to a cluster member: %s. %s", error.message, error.hint
+                    )
+                if isinstance(error, DuplicateNode | Unauthenticated):
+                    refusal = error.message
+                if isinstance(error, DuplicateNode):  # the others would say the same
+                    break
+            else:
+                self._credentials.note_accepted()
+                self._connected.set()
+                log.info("connected to %s", url)
+                self._logged.clear()
+                break
+        self.refusal = "" if self.link else refusal
+        return self.link is not None
 
     async def connect_for_outputs(self, url: str) -> MemberLink:
         """Open a further connection, over which no orders come. Raises CronCordError."""
@@ -211,19 +237,30 @@ class Attachment:
     async def _connect(
         self, url: str, greeting: Attach, on_told: Callable[[Told], None]
     ) -> MemberLink:
-        return await connect(
-            url,
-            greeting,
-            secret=self._secret,
-            now_ms=milliseconds(self._clock.now()) - self.ahead_of_leader_ms(),
-            tls=self._tls(url),
-            on_told=on_told,
-        )
+        known = (*self.members.values(), *self._urls)
+        hosts = dict.fromkeys(filter(None, (urlsplit(it).hostname for it in known)))
+        credentials = self._credentials
+        try:
+            link = await connect(
+                Route(url, self._tls(url), () if url in self.members.values() else tuple(hosts)),
+                credentials.add_to(greeting),
+                secret=credentials.secret,
+                claim=credentials.claim(greeting),
+                now_ms=milliseconds(self._clock.now()) - self.ahead_of_leader_ms(),
+                on_told=on_told,
+            )
+        except Unreachable:
+            self.unreachable.add(url)
+            raise
+        self.unreachable.discard(url)
+        return link
 
     async def _report(self, measure: Callable[[int, int], Vitals]) -> None:
         """Report as long as the connection lasts, and a leader hears of it."""
         link = self.link
         assert link is not None, "it was opened"
+        credential = self._credentials.secret
+        link.in_background(self._rotate_key(link))
         give_up_at = self._clock.monotonic() + self._patience_seconds
         while not link.is_closed:
             next_at = self._clock.monotonic() + PERIOD_SECONDS
@@ -244,14 +281,34 @@ class Attachment:
                 self._offsets.append((delay, clock_ms + round(delay * 500) - leader_ms))
             await link.closed_within(next_at - self._clock.monotonic())
         self._connected.clear()
-        self.link, self._left = None, link.url
+        is_rotated = credential != self._credentials.secret
+        self.link, self._left = None, "" if is_rotated else link.url
+
+    async def _rotate_key(self, link: MemberLink) -> None:
+        """Ask for the next key until the member issues one, then store it and reconnect with it."""
+        while True:
+            wait_seconds = RETRY_SECONDS
+            if self._state.level >= 4:
+                try:
+                    received = (await link.ask(RenewKey(), NextKey)).key
+                    if received is not None:
+                        self._credentials.replace_key(received)
+                        break
+                    wait_seconds = KEY_CHECK_SECONDS
+                except (CronCordError, OSError) as error:
+                    log.warning("cannot get a new worker key yet: %s", error)
+                    wait_seconds = KEY_RETRY_SECONDS
+            await self._clock.sleep(wait_seconds)
+        log.info("reconnecting with a new worker key")
+        await link.close()
 
     def _take(self, told: Told) -> None:
         if isinstance(told, Dismissed):
-            self._on_dismissed()
+            self._on_dismissed(told)
         if not isinstance(told, Orders):
             return
         self._state = state_of(told, self._state)
+        self.member = told.member
         self._before = {run.id: run for run in told.before}
         if told.members != self.members:
             self.members = dict(told.members)

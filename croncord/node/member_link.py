@@ -5,12 +5,14 @@ each worker the 10 MiB that an HTTP library takes.
 """
 
 import asyncio
+import hmac
 import itertools
 import secrets
 import ssl
-from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
-from urllib.parse import urlsplit
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeVar
+from urllib.parse import quote, urlsplit
 
 import msgspec
 
@@ -19,16 +21,21 @@ from croncord.peer_auth import PeerSigner
 from croncord.reasons import os_error_text
 from croncord.worker_messages import (
     CODE_BYTES,
+    KEY_HEADER,
     NONCE_BYTES,
     PATH,
     Answer,
     Asked,
     Attach,
+    KeyClaim,
     Question,
+    RevocationNotice,
+    Revoked,
     Seal,
     Told,
     error_of,
     length_of,
+    revocation_of,
 )
 
 CONNECT_SECONDS: Final = 5.0
@@ -133,25 +140,41 @@ class MemberLink:
                     waiting.set_exception(OutcomeUnknown(f"{self.url} did not respond: {reason}"))
 
 
+class Route(NamedTuple):
+    """How to reach a member."""
+
+    url: str
+    tls: ssl.SSLContext | None = None
+    member_hosts: Sequence[str] = ()
+    """If the URL is that of a port forwarder, the certificate is for one of these hosts."""
+
+
 async def connect(
-    url: str,
+    route: Route,
     greeting: Attach,
     *,
     secret: bytes,
+    claim: KeyClaim | None,
     now_ms: int,
-    tls: ssl.SSLContext | None,
     on_told: Callable[[Told], None],
 ) -> MemberLink:
-    """Connect to a member and say who this is. `on_told` gets what it tells unasked.
+    """Connect to a member and identify this worker. `on_told` gets what it sends unasked.
 
-    Raises CronCordError: Unreachable, or what the member refuses it with.
+    `secret` is the worker key that `claim` names, or else the cluster secret.
+    Raises CronCordError: Unreachable, Revoked, or what the member refuses the worker with.
     """
-    nonce = secrets.token_urlsafe(16)
+    url, nonce = route.url, secrets.token_urlsafe(16)
+    headers = PeerSigner(secret).headers(
+        "POST", url, f"/{PATH}", body=b"", now_ms=now_ms, nonce=nonce
+    )
+    if claim is not None:
+        headers[KEY_HEADER] = " ".join(map(quote, claim))
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
-            reader, writer = await _call(url, secret, now_ms, nonce, tls)
+            reader, writer = await _open(route)
             try:
-                chunks = await _answer(url, reader)
+                writer.write(_request_head(url, headers))
+                chunks = await _answer(url, reader, greeting.name, secret)
                 member_nonce = (await chunks.read(NONCE_BYTES)).decode("ascii")
             except BaseException:
                 writer.close()
@@ -175,34 +198,50 @@ async def connect(
     return link
 
 
-async def _call(
-    url: str, secret: bytes, now_ms: int, nonce: str, tls: ssl.SSLContext | None
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Send the head of the request; its body goes on as long as the connection."""
-    place = urlsplit(url)
-    reader, writer = await asyncio.open_connection(
-        place.hostname,
-        place.port or _PORTS[place.scheme],
-        ssl=tls or (True if place.scheme == "https" else None),
-    )
-    signed = PeerSigner(secret).headers(
-        "POST", url, f"/{PATH}", body=b"", now_ms=now_ms, nonce=nonce
-    )
-    headers = {"Host": place.netloc, "Transfer-Encoding": "chunked", **signed}
+async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    place = urlsplit(route.url)
+    host, port = place.hostname, place.port or _PORTS[place.scheme]
+    tls = route.tls or (True if place.scheme == "https" else None)
+    try:
+        return await asyncio.open_connection(host, port, ssl=tls)
+    except ssl.SSLCertVerificationError:
+        for name in route.member_hosts:
+            with suppress(ssl.SSLCertVerificationError):
+                return await asyncio.open_connection(host, port, ssl=tls, server_hostname=name)
+        raise
+
+
+def _request_head(url: str, signed: Mapping[str, str]) -> bytes:
+    """Return the head of the request; its body goes on as long as the connection."""
+    headers = {"Host": urlsplit(url).netloc, "Transfer-Encoding": "chunked", **signed}
     lines = [f"POST /{PATH} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    writer.write("\r\n".join((*lines, "", "")).encode("ascii"))
-    return reader, writer
+    return "\r\n".join((*lines, "", "")).encode()
 
 
-async def _answer(url: str, reader: asyncio.StreamReader) -> "_Chunks":
+async def _answer(url: str, reader: asyncio.StreamReader, name: str, secret: bytes) -> "_Chunks":
     head = await reader.readuntil(b"\r\n\r\n")
-    status = head.split(b" ", 2)[1]
-    if status != b"200":
-        told = (await reader.read(_REFUSAL_BYTES)).decode(errors="replace")
-        raise Unreachable(
-            f"{url} rejected the request with HTTP status {status.decode()}: {_detail(told)}"
-        )
-    return _Chunks(reader)
+    status = head.partition(b" ")[2][:3]
+    if status == b"200":
+        return _Chunks(reader)
+    body = await reader.read(_REFUSAL_BYTES)
+    with suppress(msgspec.MsgspecError):
+        notice = msgspec.json.decode(body, type=RevocationNotice)
+        if hmac.compare_digest(notice.proof, revocation_of(secret)):
+            raise Revoked(name, notice.proof, may_rejoin=notice.may_rejoin)
+    try:
+        problem = msgspec.json.decode(body, type=_Problem)
+    except msgspec.MsgspecError:
+        problem = _Problem(body.decode(errors="replace"))
+    kind = Unauthenticated if status == b"401" else Unreachable
+    raise kind(
+        f"{url} rejected the request with HTTP status {status.decode()}: {problem.detail}",
+        hint=problem.hint,
+    )
+
+
+class _Problem(msgspec.Struct):
+    detail: str
+    hint: str = ""
 
 
 class _Chunks:
@@ -222,12 +261,3 @@ class _Chunks:
         data = bytes(self._held[:size])
         del self._held[:size]
         return data
-
-
-def _detail(body: str) -> str:
-    """Return what a problem answer says in words."""
-    try:
-        told: Any = msgspec.json.decode(body)
-        return str(told["detail"])
-    except (msgspec.MsgspecError, KeyError, TypeError):
-        return body

@@ -7,13 +7,13 @@ which is all of it: so another member can take over at any time.
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Final, Literal, TypeVar
 
 from croncord.domain.run import FILES_FROM, LogInfo
-from croncord.errors import CronCordError, Unreachable
+from croncord.errors import CronCordError, Forbidden, Unreachable
 from croncord.node.attachment import Attachment
 from croncord.node.member_link import MemberLink
 from croncord.ports import LogChunk, LogKey, OutputBehind
@@ -131,21 +131,24 @@ class OutputsAtMembers:
                 )
 
     async def _begin(self, key: LogKey, feed: _Feed) -> None:
-        """Find a member that takes it, however long that lasts."""
+        """Find a member that takes it, however long that lasts. Raises Forbidden."""
         question = OpenOutput(key=key, started_at=feed.started_at)
         while True:
             for url in self._homes(key):
                 try:
                     feed.link = await self._link_to(url)
                     feed.end = await feed.link.ask(question, int)
+                except Forbidden:
+                    feed.link = None
+                    raise
                 except CronCordError as error:
                     log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
                 else:
                     return
             await asyncio.sleep(RETRY_SECONDS)
 
-    def _homes(self, key: LogKey) -> Iterator[str]:
-        """Yield the addresses of those that are to keep it, then of all others."""
+    def _homes(self, key: LogKey) -> list[str]:
+        """Return the addresses of those that are to keep it, then of all others."""
         state, members = self._attachment.state, self._attachment.members
         number = key.attempt - FILES_FROM if key.attempt >= FILES_FROM else key.attempt
         run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
@@ -154,7 +157,10 @@ class OutputsAtMembers:
             earlier = {attempt.number: attempt.replicas for attempt in run.attempts}
             replicas = earlier.get(number, run.replicas)
         names = dict.fromkeys((*replicas, *members))
-        yield from (members[name] for name in names if name in members)
+        urls = {name: members[name] for name in names if name in members}
+        if (main := self._attachment.link) is not None:
+            urls[self._attachment.member] = main.url  # which may be that of a port forwarder
+        return sorted(urls.values(), key=self._attachment.unreachable.__contains__)
 
     async def _link_to(self, url: str) -> MemberLink:
         main = self._attachment.link

@@ -4,7 +4,7 @@ At feature level 4, each output whose visible value contains `***` has an encryp
 the script printed the asterisks itself. Without one, the true value is unknown.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -49,7 +49,7 @@ def sealed_messages(
     if not end.unmasked_outputs or vault is None:
         return end.messages
     sealed = {
-        name: vault.seal(_label(end.key.run_id, name), text)
+        name: vault.seal(output_label(end.key.run_id, name), text)
         for name, text in end.unmasked_outputs.items()
     }
     return msgspec.structs.replace(end.messages, sealed_outputs=sealed, sealed_for=sealed_for)
@@ -63,18 +63,16 @@ def true_outputs(
     `may_be_masked` is false if the run is known to have no secrets.
     """
     found = TrueOutputs({}, set(), {})
-    sealed_for = run.messages.sealed_for
-    is_trusted = sealed_for is None or may_receive_secrets(tags, sealed_for)
     for name, visible in run.messages.outputs.items():
         sealed = run.messages.sealed_outputs.get(name)
         if sealed is not None and vault is not None:
             try:
-                text = vault.open(_label(run.id, name), sealed)
+                text = vault.open(output_label(run.id, name), sealed)
             except StoreError:
                 found.errors[name] = "was encrypted with another cluster secret"
                 continue
             unmasked = msgspec.json.decode(text, type=_Unmasked)
-            if unmasked.secrets and not is_trusted:
+            if unmasked.secrets and not _is_trusted(run, tags):
                 found.errors[name] = "contains a secret, and the two jobs have no tag in common"
                 continue
             found.values.update(unmasked.values)
@@ -88,5 +86,19 @@ def true_outputs(
     return found
 
 
-def _label(run_id: str, name: str) -> str:
+def withheld_unless_for(text: str, run: Run, readers: Iterable[Collection[str]]) -> str:
+    """Return a decrypted output, or a placeholder if no job with any of these tags may have it."""
+    has_secrets = msgspec.json.decode(text, type=_Unmasked).secrets
+    if not has_secrets or any(_is_trusted(run, tags) for tags in readers):
+        return text
+    return msgspec.json.encode(_Unmasked({}, (MASKED,))).decode()
+
+
+def _is_trusted(run: Run, tags: Collection[str]) -> bool:
+    sealed_for = run.messages.sealed_for
+    return sealed_for is None or may_receive_secrets(tags, sealed_for)
+
+
+def output_label(run_id: str, name: str) -> str:
+    """Return the name under which an output is encrypted."""
     return f"output:{run_id}:{name}"

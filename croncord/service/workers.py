@@ -5,30 +5,38 @@ on how its machine is doing with its own report.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import hmac
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from croncord.clock import Clock
+from croncord.clock import Clock, to_milliseconds
+from croncord.domain.health import HealthCheck
 from croncord.domain.run import Run, milliseconds
-from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader
-from croncord.ports import LogChunk, LogKey, RunLogs
+from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
+from croncord.ports import LogChunk, LogKey, RunLogs, Vault
+from croncord.service.worker_keys import InvalidKey, WorkerKeys
+from croncord.service.worker_rights import may_read, may_write, own_command, own_vitals
 from croncord.state.commands import (
     AnyCommand,
     ClaimRuns,
     FinishRuns,
     PutNode,
-    ReconnectRuns,
     ReportKill,
     decode_command,
 )
 from croncord.state.port import Replica
-from croncord.state.state import Outcome
+from croncord.state.state import ClusterState, Outcome
+from croncord.state.upstream_runs import FindRun
+from croncord.state.worker_commands import AcceptLabels, TakeIdentity
 from croncord.state.worker_orders import OrderBook, addresses_of, is_worker
+from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
 from croncord.vitals import Vitals
 from croncord.worker_messages import (
+    KEY_BYTES,
     Answer,
     AppendOutput,
     Asked,
@@ -38,14 +46,21 @@ from croncord.worker_messages import (
     Decided,
     DeleteOutput,
     Dismissed,
+    DuplicateNode,
+    NextKey,
     OpenOutput,
+    Orders,
+    OwnKey,
     Pieces,
     Propose,
     Question,
     ReadOutput,
+    RenewKey,
     Report,
     Told,
+    cluster_secret_proof,
     failure_of,
+    masked,
 )
 
 RETRY_SECONDS: Final = 0.5
@@ -55,7 +70,42 @@ PIECES_BYTES: Final = 256 * 1024
 
 _OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
 
+DUPLICATE_SECONDS: Final = 8.0
+"""A process that is refused for this long is a copy: a rebooted worker is marked down sooner."""
+DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
+
 Tell = Callable[[Told], Awaitable[None]]
+
+
+class SessionCipher(Protocol):
+    """Re-encrypts secrets for one worker process."""
+
+    def for_worker(self, orders: Orders, state: ClusterState) -> Orders:
+        """Return the orders with only the secrets of the worker's own runs, readable by it."""
+
+    def from_worker(self, command: FinishRuns) -> FinishRuns:
+        """Return the results with their encrypted outputs under the cluster secret."""
+
+
+class Peer(NamedTuple):
+    """What a connection has proved about its caller."""
+
+    secret: bytes
+    """The worker key or cluster secret that signs its messages."""
+    key_id: str
+    """Empty for the cluster secret."""
+    address: str
+    certificate_end: datetime | None = None
+
+
+class _Refusals(NamedTuple):
+    first_at: float
+    last_at: float
+    address: str
+
+
+class AccessEnded(Exception):
+    """The connection's credential or process is no longer valid, so it must be closed."""
 
 
 class WorkerDesk:
@@ -70,18 +120,55 @@ class WorkerDesk:
         clock: Clock,
         ended_run: Callable[[str], Run | None],
         leader_now: Callable[[], datetime],
+        vault: Vault,
+        cipher: Callable[[Vault, bytes], SessionCipher],
+        cluster_secrets: Sequence[bytes],
     ) -> None:
-        """`ended_run` finds a row of the ledger, `leader_now` tells the time that counts."""
+        """`ended_run` finds a row of the ledger, `leader_now` tells the time that counts.
+
+        `cipher` is called with the vault and a session key. `cluster_secrets` are all that are accepted.
+        """
         self.name = name
         self.replica = replica
         self.logs = logs
         self.clock = clock
         self.ended_run = ended_run
-        self.leader_now = leader_now
+        self._leader_now = leader_now
+        self.keys = WorkerKeys(replica, vault, self.now)
+        self.cipher = partial(cipher, vault)
+        self.cluster_secrets = cluster_secrets
+        self._refused: dict[str, _Refusals] = {}
         self.feeding: dict[LogKey, ConnectedWorker] = {}
         """Outputs that workers hand over now, and over which connection."""
         self._vitals: dict[str, Vitals] = {}
         self._members: tuple[int, dict[str, str]] = (0, {})
+
+    def now(self) -> datetime:
+        """Return the leader's time."""
+        return to_milliseconds(self._leader_now())
+
+    def note_refused(self, name: str, disk: str, address: str) -> None:
+        """Record a refused connection, if it came from a worker's data directory or a copy of it."""
+        node = self.replica.state.nodes.get(name)
+        if node is not None and is_worker(node) and node.disk == disk:
+            now = self.clock.monotonic()
+            first_at = self._refused[name].first_at if name in self._refused else now
+            self._refused[name] = _Refusals(first_at, now, address)
+
+    def _duplicates(self) -> tuple[HealthCheck, ...]:
+        oldest = self.clock.monotonic() - DUPLICATE_FORGOTTEN_SECONDS
+        self._refused = {name: it for name, it in self._refused.items() if it.last_at > oldest}
+        return tuple(
+            HealthCheck(
+                "duplicate-node",
+                "warning",
+                f"refusing a second process that runs as the worker {name}, from {it.address}",
+                f"That host has a copy of the data directory of {name}. Stop CronCord there, delete "
+                "the data directory, and join the host under its own name.",
+            )
+            for name, it in sorted(self._refused.items())
+            if it.last_at - it.first_at >= DUPLICATE_SECONDS
+        )
 
     def note(self, vitals: Vitals) -> None:
         """Take how a worker is doing."""
@@ -97,7 +184,8 @@ class WorkerDesk:
 
         def with_workers(running_runs: int, applied_index: int) -> Vitals:
             own = measure(running_runs, applied_index)
-            return msgspec.structs.replace(own, workers=self._take_vitals())
+            checks = (*own.checks, *self._duplicates())
+            return msgspec.structs.replace(own, workers=self._take_vitals(), checks=checks)
 
         return with_workers
 
@@ -112,13 +200,8 @@ class WorkerDesk:
 class ConnectedWorker:
     """One connection."""
 
-    def __init__(
-        self, desk: WorkerDesk, greeting: Attach, tell: Tell, certificate_end: datetime | None
-    ) -> None:
-        """`certificate_end` is when the certificate ends that it showed.
-
-        Raises Conflict when another cluster let the worker in.
-        """
+    def __init__(self, desk: WorkerDesk, greeting: Attach, tell: Tell, peer: Peer) -> None:
+        """Raise Conflict if another cluster admitted the worker, Malformed for a bad session key."""
         cluster_id = desk.replica.state.cluster_id
         if greeting.cluster_id != cluster_id:
             raise Conflict(
@@ -128,7 +211,13 @@ class ConnectedWorker:
                 hint=f"To add {greeting.name} to this cluster, move its data directory away and "
                 "join the node again.",
             )
-        self._certificate_end = certificate_end
+        self._cipher: SessionCipher | None = None
+        """None for a worker of a release before 0.4, which decrypts with the cluster secret."""
+        if peer.key_id or greeting.session_key:
+            if len(greeting.session_key) != KEY_BYTES:
+                raise Malformed(f"a session key must have {KEY_BYTES} bytes")
+            self._cipher = desk.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
+        self._peer = peer
         self._desk = desk
         self._greeting = greeting
         self._name = greeting.name
@@ -138,10 +227,61 @@ class ConnectedWorker:
         self._is_up_to_date = False
         """Whether this member has caught up since the worker came: before, its copy may be old."""
 
+    async def admit(self) -> None:
+        """Give this process the worker's identity, and activate its new key. Raises CronCordError."""
+        desk, greeting = self._desk, self._greeting
+        if self._obstacle() is not None:
+            await desk.replica.barrier()
+        if self._is_dismissed():
+            return  # `run` notifies it
+        node = desk.replica.state.nodes[self._name]
+        is_free = not is_held_by_other(node, greeting.instance, desk.now())
+        is_wanted = greeting.wants_orders and node.instance != greeting.instance
+        if is_free and is_wanted and self._has_credential() and desk.replica.state.level >= 4:
+            await desk.replica.propose(
+                TakeIdentity(
+                    at=desk.now(),
+                    by=f"node:{node.name}",
+                    name=node.name,
+                    instance=greeting.instance,
+                )
+            )
+        if (error := self._obstacle()) is not None:
+            desk.note_refused(self._name, greeting.disk, self._peer.address)
+            raise error
+        await desk.keys.confirm(self._name, self._peer.key_id, self._peer.address)
+
+    def _obstacle(self) -> CronCordError | None:
+        """Return why this connection may not act as the worker, by this member's state."""
+        name = self._name
+        if self._is_dismissed():
+            return Forbidden(f"{name} is no longer in the cluster")
+        if not self._has_credential():
+            if self._peer.key_id:
+                return InvalidKey(name)
+            return Unauthenticated(
+                f"the cluster secret is no longer accepted from the worker {name}",
+                hint="This data directory is a copy, or has lost worker.key. Move it away and join "
+                "with a new join token.",
+            )
+        if self._desk.replica.state.nodes[name].instance not in ("", self._greeting.instance):
+            return DuplicateNode(
+                f"another process is already running as the worker {name}",
+                hint="If this host has just rebooted, that clears within seconds. If its data "
+                "directory is a copy, stop CronCord, delete the directory and join under another name.",
+            )
+        return None
+
+    def _has_credential(self) -> bool:
+        state = self._desk.replica.state
+        identity = identity_of(state, self._name)
+        if not self._peer.key_id:
+            return identity.current is None and not worker_policy(state).requires_keys
+        keys = (identity.current, identity.pending)
+        return any(key is not None and key.id == self._peer.key_id for key in keys)
+
     async def run(self) -> None:
-        """Tell orders until the worker is removed; cancel to stop."""
-        if not self._greeting.wants_orders:
-            return
+        """Send orders until the connection has lost its access; cancel to stop."""
         news = asyncio.Event()
         replica = self._desk.replica
 
@@ -159,12 +299,14 @@ class ConnectedWorker:
                     await self._catch_up()
                 except CronCordError:  # nobody leads: what the worker has goes on to count
                     await self._desk.clock.sleep(RETRY_SECONDS)
-            while not self._is_dismissed():
+            while self._obstacle() is None:
                 news.clear()
                 await self._tell_news()
                 await news.wait()
                 await self._desk.clock.sleep(TOGETHER_SECONDS)
-            await self._tell(Dismissed())
+            if self._is_dismissed():
+                removed = replica.state.removed.get(self._greeting.disk)
+                await self._tell(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
         finally:
             for stop in stops:
                 stop()
@@ -191,22 +333,26 @@ class ConnectedWorker:
 
     async def _tell_news(self) -> None:
         async with self._telling:
-            if not self._is_up_to_date or self._is_dismissed():
+            if not (self._greeting.wants_orders and self._is_up_to_date) or self._obstacle():
                 return
-            orders = self._book.news(self._desk.replica.state, self._desk.members())
+            state = self._desk.replica.state
+            orders = self._book.news(state, self._desk.members())
             if orders is not None:
-                await self._tell(orders)
+                orders = msgspec.structs.replace(orders, member=self._desk.name)
+                await self._tell(self._cipher.for_worker(orders, state) if self._cipher else orders)
 
     def _is_dismissed(self) -> bool:
         """Whether the name is nobody's any more, or another machine's."""
         state = self._desk.replica.state
         node = state.nodes.get(self._name)
-        if node is None or not is_worker(node):
+        if node is None or not is_worker(node) or self._greeting.disk in state.removed:
             return True
         return node.disk not in {"", self._greeting.disk}
 
     async def answer(self, asked: Asked) -> Answer:
-        """Do what the worker asks for."""
+        """Do what the worker asks for. Raises AccessEnded."""
+        if self._obstacle() is not None:
+            raise AccessEnded
         try:
             value = await self._do(asked.question)
         except CronCordError as error:
@@ -216,67 +362,108 @@ class ConnectedWorker:
     async def _do(self, question: Question) -> object:
         match question:
             case Report():
-                if question.vitals.name != self._name:
-                    raise Forbidden(
-                        f"worker {self._name} is not allowed to report status for "
-                        f"{question.vitals.name}"
-                    )
+                vitals = own_vitals(question.vitals, self._desk.replica.state, self._name)
                 self._desk.note(
                     msgspec.structs.replace(
-                        question.vitals,
+                        vitals,
                         member=self._desk.name,
-                        certificate_expires_at=self._certificate_end,
+                        certificate_expires_at=self._peer.certificate_end,
                     )
                 )
                 if not self._desk.replica.status().has_quorum:
                     raise NoLeader(f"{self._desk.name} cannot reach a leader")
-                return milliseconds(self._desk.leader_now())
+                return milliseconds(self._desk.now())
             case Propose():
                 return await self._propose(question.command)
+            case RenewKey():
+                return await self._next_key()
             case CatchUp():
                 if self._greeting.wants_orders:
                     await self._catch_up()
-                    if self._is_dismissed():  # what it knows is not true any more
-                        raise Forbidden(f"{self._name} is no longer in the cluster")
+                    if (error := self._obstacle()) is not None:  # its orders are outdated
+                        raise error
                 return None
             case _:
                 return await self._do_with_output(question)
+
+    async def _next_key(self) -> NextKey:
+        key = await self._desk.keys.next_key(self._name, self._peer.key_id)
+        return NextKey(key and OwnKey(id=key.id, key=masked(key.key, self._peer.secret, key.id)))
 
     async def _propose(self, data: bytes) -> Decided:
         try:
             command = decode_command(data)
         except ValueError as error:
             raise Malformed(f"invalid command: {error}") from error
-        if not _may_say(command, self._name):
-            raise Forbidden(
-                f"worker {self._name} is not allowed to submit the command {type(command).__name__}"
-            )
+        command = own_command(command, self._name, self._greeting.disk, self._desk.now())
+        if isinstance(command, FinishRuns) and self._cipher is not None:
+            command = self._cipher.from_worker(command)
         outcome = await self._desk.replica.propose(command)
+        if isinstance(command, PutNode):
+            await self._accept_labels_if_trusted()
         await self._tell_news()
         refusal = outcome.refusal
         return Decided() if refusal is None else Decided(refusal.code, refusal.message)
+
+    async def _accept_labels_if_trusted(self) -> None:
+        """Let a worker with the cluster secret choose its labels: it could act as an admin anyway."""
+        desk, peer = self._desk, self._peer
+        node = desk.replica.state.nodes.get(self._name)
+        if node is None or node.requested_labels is None:
+            return
+        proofs = (cluster_secret_proof(secret, peer.secret) for secret in desk.cluster_secrets)
+        has_proof = any(hmac.compare_digest(it, self._greeting.secret_proof) for it in proofs)
+        if (has_proof or not peer.key_id) and not worker_policy(desk.replica.state).requires_keys:
+            await desk.replica.propose(
+                AcceptLabels(
+                    at=desk.now(),
+                    by=f"node:{node.name}",
+                    name=node.name,
+                    labels=node.requested_labels,
+                )
+            )
 
     async def _do_with_output(self, question: Question) -> object:
         logs = self._desk.logs
         match question:
             case OpenOutput():
+                await self._require(may_write, question.key)
                 end = await logs.open(question.key, started_at=question.started_at)
                 self._desk.feeding[question.key] = self
                 return end
             case AppendOutput():
+                await self._require(may_write, question.key)
                 return await logs.append(question.key, question.offset, question.frames)
             case CloseOutput():
+                await self._require(may_write, question.key)
                 info = await logs.close(question.key)
                 self._desk.feeding.pop(question.key, None)
                 return info
             case DeleteOutput():
+                for key in question.keys:
+                    await self._require(may_write, key)
                 await logs.delete(question.keys)
                 return None
             case ReadOutput():
+                await self._require(may_read, question.key)
                 return await self._read(question)
         raise Malformed(
             f"{type(question).__name__} is only valid as the first message of a connection"
         )
+
+    async def _require(
+        self, rule: Callable[[ClusterState, str, LogKey, FindRun], bool], key: LogKey
+    ) -> None:
+        replica, ended_run = self._desk.replica, self._desk.ended_run
+        if rule(replica.state, self._name, key, ended_run):
+            return
+        await (
+            replica.barrier()
+        )  # the worker may have its orders from a member that is further ahead
+        if not rule(replica.state, self._name, key, ended_run):
+            raise Forbidden(
+                f"worker {self._name} has no access to the logs and artifacts of run {key.run_id[:64]}"
+            )
 
     async def _read(self, question: ReadOutput) -> Pieces:
         chunks: list[LogChunk] = []
@@ -288,11 +475,3 @@ class ConnectedWorker:
             if size >= PIECES_BYTES:
                 break
         return Pieces(tuple(chunks))
-
-
-def _may_say(command: AnyCommand, name: str) -> bool:
-    """Whether a command is about the worker that proposes it."""
-    if isinstance(command, PutNode):
-        return command.node.name == name and is_worker(command.node)
-    about_runs = ClaimRuns | ReconnectRuns | FinishRuns | ReportKill
-    return isinstance(command, about_runs) and command.node == name

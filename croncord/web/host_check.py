@@ -19,6 +19,8 @@ from croncord.web.parts import SERVICES, SITE
 from croncord.web.visit import visit_of
 
 _OWN_SITE = frozenset({"same-origin", "none"})
+_THROUGH_FORWARDERS = frozenset({"/internal/v1/join", "/internal/v1/worker"})
+"""Workers may call these under any name. Each request proves a credential that no browser has."""
 
 
 class Misdirected(CronCordError):
@@ -38,7 +40,7 @@ def check_host(request: web.Request) -> None:
         raise Malformed("the request must have exactly one Host header")
     visit = visit_of(request)
     name = _split(visit.host)[0]
-    if visit.is_public:
+    if visit.is_public or request.path in _THROUGH_FORWARDERS:
         return
     # The cheap ones first: other nodes ask very often, most of them by an address.
     if _is_loopback(name) or name == _local_address(request) or name in allowed_hosts(request):

@@ -1,6 +1,7 @@
 """What other nodes may ask of this one, under `/internal/v1`. The caller is `croncord.node.peers`.
 
 Every call is signed with the cluster secret; without one, all are refused. Answers are msgpack.
+A worker's own key opens only the worker endpoint.
 """
 
 import asyncio
@@ -29,9 +30,9 @@ from croncord.ports import AuditPages, LedgerPages, LogKey, RunLogs, SearchOrder
 from croncord.tls.node_certificate import names_in
 from croncord.vitals import NodeReport, Vitals
 from croncord.web.api.body import read_bytes
-from croncord.web.listen import lasting
 from croncord.web.parts import SERVICES
 from croncord.web.worker_door import WorkerDoor
+from croncord.worker_messages import KEY_HEADER
 from croncord.worker_messages import PATH as WORKER_PATH
 
 PATH: Final = "/internal/v1/join"
@@ -159,11 +160,18 @@ class _Calls:
 
     async def worker(self, request: web.Request) -> web.StreamResponse:
         """Speak with a worker as long as it is connected."""
-        self._check_without_body(request)
         if self._workers is None:
             raise NotFound("this node does not accept worker connections")
-        with lasting(request):
-            return await self._workers.speak(request, _certified_names(request))
+        if KEY_HEADER in request.headers:
+            return await self._workers.serve_with_key(request)
+        # The connection has its own challenge, so a replayed request achieves nothing.
+        self._check_caller(request).check_signature(
+            request.method,
+            request.raw_path,
+            request.headers,
+            called=f"{request.scheme}://{request.host}",
+        )
+        return await self._workers.serve_with_secret(request, _certified_names(request))
 
     async def vitals(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request, at_most=VITALS_BYTES_MAX)

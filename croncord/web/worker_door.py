@@ -1,6 +1,6 @@
 """The member's end of a worker's connection; see `croncord.worker_messages`.
 
-The worker's end is `croncord.node.member_link`. Who calls has been checked when this begins.
+The worker's end is `croncord.node.member_link`.
 """
 
 import asyncio
@@ -11,19 +11,27 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
+from urllib.parse import unquote
 
 import msgspec
 from aiohttp import ClientPayloadError, web
 
 from croncord.errors import CronCordError, Forbidden, Malformed, Unauthenticated
-from croncord.peer_auth import NONCE
-from croncord.service.workers import ConnectedWorker, WorkerDesk
+from croncord.peer_auth import NONCE, PeerVerifier
+from croncord.service.worker_keys import InvalidKey
+from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.web.auth import address_of
+from croncord.web.listen import lasting
 from croncord.worker_messages import (
     CODE_BYTES,
+    KEY_HEADER,
     NONCE_BYTES,
     Answer,
     Asked,
     Attach,
+    KeyClaim,
+    RevocationNotice,
+    Revoked,
     Seal,
     Told,
     failure_of,
@@ -41,17 +49,51 @@ _log = logging.getLogger(__name__)
 
 
 class WorkerDoor:
-    """Lets workers speak with the desk."""
+    """Serves the connections of workers."""
 
-    def __init__(self, desk: WorkerDesk, cluster_secrets: Sequence[bytes]) -> None:
-        """Take the cluster secret, and others that are accepted."""
+    def __init__(self, desk: WorkerDesk) -> None:
         self._desk = desk
-        self._secrets = cluster_secrets
 
-    async def speak(
+    async def serve_with_key(self, request: web.Request) -> web.StreamResponse:
+        """Serve a worker that names its own key. Raises Unauthenticated, Malformed, NotReady."""
+        words = request.headers[KEY_HEADER].split(" ")
+        if len(words) != len(KeyClaim._fields):
+            raise Malformed(f"invalid {KEY_HEADER} header")
+        claim, address = KeyClaim(*map(unquote, words)), address_of(request)
+
+        def check(key: bytes) -> None:
+            verifier = PeerVerifier(key, f"{request.scheme}://{request.host}")
+            try:
+                verifier.check_signature(request.method, request.raw_path, request.headers)
+            except Unauthenticated:
+                raise InvalidKey(claim.name) from None
+
+        try:
+            key = await self._desk.keys.authenticate(claim, check, address)
+        except Revoked as error:
+            notice = RevocationNotice(
+                detail=error.message, proof=error.proof, may_rejoin=error.may_rejoin
+            )
+            body = msgspec.json.encode(notice)
+            return web.Response(status=error.status, body=body, content_type="application/json")
+        except InvalidKey:
+            self._desk.note_refused(claim.name, claim.disk, address)
+            raise
+        return await self._serve(request, [key.key], key.id, frozenset({claim.name}))
+
+    async def serve_with_secret(
         self, request: web.Request, certified: frozenset[str] | None
     ) -> web.StreamResponse:
-        """Serve one connection to its end. `certified` is whom the caller's certificate stands for."""
+        """Serve a worker that signed with the cluster secret. Its certificate has these names."""
+        return await self._serve(request, self._desk.cluster_secrets, "", certified)
+
+    async def _serve(
+        self,
+        request: web.Request,
+        credentials: Sequence[bytes],
+        key_id: str,
+        names: frozenset[str] | None,
+    ) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
         await response.prepare(request)
         nonce = secrets.token_urlsafe(NONCE_BYTES)[:NONCE_BYTES]
@@ -59,18 +101,21 @@ class WorkerDoor:
         connection = _Connection(request, response, nonce)
         name = "a worker"
         try:
-            asked = await connection.first(self._secrets)
+            secret, asked = await connection.first(credentials)
             greeting = asked.question
             if not isinstance(greeting, Attach):
                 raise Malformed("a worker must identify itself in its first message")
-            name = greeting.name
-            if certified is not None and name not in certified:
-                raise Forbidden(f"the client certificate was not issued for {name}")
-            certificate_end = _certificate_end(request)
-            worker = ConnectedWorker(self._desk, greeting, connection.tell, certificate_end)
+            name = greeting.name[:128]
+            if names is not None and greeting.name not in names:
+                credential = "key" if key_id else "client certificate"
+                raise Forbidden(f"the {credential} was not issued for {name}")
+            peer = Peer(secret, key_id, address_of(request), _certificate_end(request))
+            worker = ConnectedWorker(self._desk, greeting, connection.tell, peer)
+            await worker.admit()
             await connection.tell(Answer(number=asked.number))
             _log.info("worker %s connected", name)
-            await connection.serve(worker)
+            with lasting(request):
+                await connection.serve(worker)
         except (OSError, EOFError, ClientPayloadError) as error:
             _log.info("lost the connection to %s: %s", name, error or "timed out")
         except CronCordError as error:
@@ -92,18 +137,18 @@ class _Connection:
         self._incoming: Seal
         self._outgoing: Seal | None = None
 
-    async def first(self, cluster_secrets: Sequence[bytes]) -> Asked:
-        """Return the first message, and go on with the secret that it was made with."""
+    async def first(self, credentials: Sequence[bytes]) -> tuple[bytes, Asked]:
+        """Return the first message and the credential that signed it, and continue with that."""
         code, body = await self._read()
-        for secret in cluster_secrets:
+        for secret in credentials:
             self._incoming = Seal(secret, **self._nonces, of="worker")
             try:
                 self._incoming.check(code, body)
             except Unauthenticated:
                 continue
             self._outgoing = Seal(secret, **self._nonces, of="member")
-            return _decoded(body)
-        raise Unauthenticated("the worker's first message is not signed with the cluster secret")
+            return secret, _decoded(body)
+        raise Unauthenticated("the worker's first message has an invalid signature")
 
     async def _read(self) -> tuple[bytes, bytes]:
         content = self._request.content
@@ -126,13 +171,13 @@ class _Connection:
     async def serve(self, worker: ConnectedWorker) -> None:
         """Answer questions and pass orders on, until one side has enough."""
         orders = asyncio.create_task(worker.run())
-        orders.add_done_callback(self._end_unless_done)
+        orders.add_done_callback(self._close)
         answers: set[asyncio.Task[None]] = set()
 
         async def reply(asked: Asked) -> None:
-            answer = await worker.answer(asked)
-            with suppress(OSError):  # the connection is gone, which `_read` tells
-                await self.tell(answer)
+            # In both cases the connection ends, which `_read` notices.
+            with suppress(OSError, AccessEnded):
+                await self.tell(await worker.answer(asked))
 
         try:
             while True:
@@ -150,11 +195,13 @@ class _Connection:
             await asyncio.gather(*tasks, return_exceptions=True)
             worker.leave()
 
-    def _end_unless_done(self, orders: asyncio.Task[None]) -> None:
-        if not orders.cancelled() and (error := orders.exception()) is not None:
+    def _close(self, orders: asyncio.Task[None]) -> None:
+        if orders.cancelled():
+            return
+        if (error := orders.exception()) is not None:
             _log.error("could not send run assignments to a worker", exc_info=error)
-            if self._request.transport is not None:
-                self._request.transport.abort()
+        if self._request.transport is not None:
+            self._request.transport.abort()
 
 
 def _certificate_end(request: web.Request) -> datetime | None:

@@ -12,17 +12,20 @@ from croncord.clock import SystemClock
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import JobSpec, Node
 from croncord.domain.run import run_id
-from croncord.errors import Conflict, Forbidden, StoreError
+from croncord.errors import Conflict, StoreError
 from croncord.logs.log_store import LogStore
 from croncord.node import attachment
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import VolatileJournal
 from croncord.node.attachment import Attachment
+from croncord.node.order_secrets import OrderSecrets
 from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
+from croncord.node.vault import SecretVault
+from croncord.node.worker_credentials import WorkerCredentials
 from croncord.ports import LogKey
 from croncord.raft.solo import SoloReplica
-from croncord.service.workers import ConnectedWorker, WorkerDesk
+from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
 from croncord.state.commands import (
     Assignment,
     AssignRuns,
@@ -92,6 +95,9 @@ class Site:
             clock=self.clock,
             ended_run=lambda _: None,
             leader_now=lambda: self.clock.now() - timedelta(seconds=3),
+            vault=SecretVault(SECRET),
+            cipher=OrderSecrets,
+            cluster_secrets=[SECRET],
         )
         self.server = await self.serve()
         await self.propose(RaiseLevel, term=1, level=2)
@@ -101,7 +107,7 @@ class Site:
         await self.propose(PutJob, job_id="j", spec=spec, next_due=None)
 
     async def serve(self, port=0, desk=None):
-        door = WorkerDoor(desk or self.desk, [SECRET])
+        door = WorkerDoor(desk or self.desk)
         return await PeerServer(self.logs, port=port, workers=door).start()
 
     async def put_node(self, name, role, http, **more):
@@ -117,16 +123,16 @@ class Site:
     def begin(self, *urls, disk=DISK):
         """Start a life of the worker; `urls` are members besides the first."""
         self.attachment = Attachment(
-            name=ME,
-            disk=disk,
-            cluster_id=self.replica.state.cluster_id,
-            secret=SECRET,
+            greeting=Attach(name=ME, disk=disk, cluster_id=self.replica.state.cluster_id),
+            credentials=WorkerCredentials(
+                key=None, cluster_secret=SECRET, store_key=None, delete_secret=None
+            ),
             clock=self.clock,
             urls=[self.server.url, *urls],
             tls=lambda _: None,
             in_hand=lambda: list(self.machine.parts),
             on_members=lambda _: None,
-            on_dismissed=self.dismissed.set,
+            on_dismissed=lambda _: self.dismissed.set(),
         )
         outputs = OutputsAtMembers(self.attachment)
         agent = Agent(
@@ -330,10 +336,10 @@ async def test_a_member_of_another_cluster_does_not_dismiss_a_worker(site):
 
 
 async def test_what_a_removed_worker_knows_does_not_count_as_caught_up(site):
-    worker = ConnectedWorker(site.desk, Attach(name=ME, disk=DISK), None, None)
+    worker = ConnectedWorker(site.desk, Attach(name=ME, disk=DISK), None, Peer(SECRET, "", ""))
     await site.propose(RemoveNode, name=ME, force=True)
-    answer = await worker.answer(Asked(1, CatchUp()))
-    assert answer.failure.kind == Forbidden.kind
+    with pytest.raises(AccessEnded):
+        await worker.answer(Asked(1, CatchUp()))
 
 
 async def test_a_definition_that_comes_again_is_kept_once(site):
@@ -358,13 +364,18 @@ async def test_outputs_that_end_together_leave_the_members_that_refused_them(sit
         clock=site.clock,
         ended_run=lambda _: None,
         leader_now=site.clock.now,
+        vault=SecretVault(SECRET),
+        cipher=OrderSecrets,
+        cluster_secrets=[SECRET],
     )
     refusing = [await site.serve(desk=full) for _ in range(2)]
+    keys = [LogKey(await site.run(Play()), 1) for _ in range(2)]
     site.begin()
+    site.tasks[0].cancel()  # the agent: this test writes the logs itself
     await eventually(lambda: site.attachment.state.nodes)
     site.attachment.members = {server.url: server.url for server in (*refusing, site.server)}
+    site.attachment.member = site.server.url
     outputs = OutputsAtMembers(site.attachment)
-    keys = [LogKey(run_id("j", site.clock.now(), str(n)), 1) for n in range(2)]
     for key in keys:
         await outputs.open(key, started_at=site.clock.now())
     await asyncio.gather(*map(outputs.close, keys))
