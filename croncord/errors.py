@@ -16,7 +16,8 @@
     ├── Unreachable        -    no node answered (command line)
     ├── StoreError         500  the disk refused, or what it holds is damaged
     └── ConfigError        -    the program was started with wrong settings
-        └── NodeRemoved    -    the disk is that of a node that was removed
+        ├── NodeRemoved    -    the disk is that of a node that was removed
+        └── DuplicateMember     another process runs as this member, on a copy of its data
 
 Each error carries an HTTP status, an exit code for the command line, and a hint: the next step.
 `croncord.web.errors` is the one place that turns them into answers, `croncord.cli.errors` the one
@@ -196,3 +197,20 @@ class NodeRemoved(ConfigError):
     kind = "node-removed"
     title = "Node removed"
     exit_code = 79
+
+
+class DuplicateMember(ConfigError):
+    """Another process runs as this member. The exit status keeps systemd from restarting this one."""
+
+    kind = "duplicate-member"
+    title = "Duplicate node"
+    exit_code = 78
+
+    def __init__(self, name: str, address: str) -> None:
+        super().__init__(
+            f"another process is running as node {name} (Raft address {address}) on a copy of the "
+            "same data directory, so this process has stopped",
+            hint=f"To add this host to the cluster, empty its data directory and join with a new name "
+            f"(`croncord cluster join-token`). To run {name} here instead, stop the other process and "
+            "start this one again.",
+        )

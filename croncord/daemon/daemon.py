@@ -56,7 +56,9 @@ from croncord.node.cgroup_root import find_home, label_of
 from croncord.node.clock_watch import ClockWatch
 from croncord.node.disk_check import DiskCheck
 from croncord.node.freezer import Freezer
+from croncord.node.instance import instance_id
 from croncord.node.kill import boot_id
+from croncord.node.member_identity import MemberIdentity
 from croncord.node.node_reports import NodeReports
 from croncord.node.order_secrets import OrderSecrets
 from croncord.node.own_process import OwnProcess
@@ -315,6 +317,11 @@ class Daemon(BackgroundParts):
         disk_check = DiskCheck(
             replica=replica, clock=clock.machine, stores=stores, no_room=local.budget.shortage
         )
+        instance = instance_id(settings.data_dir)
+        identity = MemberIdentity(
+            name=settings.name, instance=instance, replica=replica, clock=clock
+        )
+        self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
         probe = VitalsProbe(
             name=settings.name,
             version=__version__,
@@ -323,7 +330,7 @@ class Daemon(BackgroundParts):
             groups=groups,
             progress=runner.progress,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
-            checks=lambda: (*disk_check.look(), *outputs.health.checks()),
+            checks=lambda: (*disk_check.look(), *outputs.health.checks(), *identity.checks()),
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )
@@ -337,6 +344,7 @@ class Daemon(BackgroundParts):
             pressure=lambda: probe.pressure,
             vault=self._vault,
             ended_run=self._ledger.get,
+            instance=instance,
         )
         self._in_background("agent", agent.run())
         self._agent, self._probe = agent, probe

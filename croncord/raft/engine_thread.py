@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 
-from croncord.errors import CronCordError, StoreError
+from croncord.errors import CronCordError, DuplicateMember, StoreError
 from croncord.metrics import Family
 from croncord.raft.bell import Bell
 from croncord.raft.engine import Engine
@@ -86,12 +86,13 @@ class EngineThread:
         advertise: str,
         decode: Callable[[Iterable[bytes]], Restored],
         make_room: Callable[[], bool],
+        instance: str,
     ) -> None:
         self._name, self._members, self._directory = name, dict(members), directory
         self._settings, self._decode, self._wants = settings, decode, wants
         self._joins = name not in members
         self._transport = WireTransport(
-            name=name, listen=listen, secret=secret, accepted=accepted, tls=tls
+            name=name, listen=listen, secret=secret, accepted=accepted, tls=tls, instance=instance
         )
         self._transport.advertised = advertise
         self._patience = DiskPatience(make_room)
@@ -187,10 +188,7 @@ class EngineThread:
         engine = self._engine
         assert engine is not None
         try:
-            while not self._stopping:
-                while self._posted:
-                    self._posted.popleft()(engine)
-                engine.doTick(_WAIT_SECONDS)
+            self._tick_until_stopped(engine)
         except CronCordError as error:
             if self._stopping:
                 _log.warning("shutting down while disk writes are failing: %s", error.message)
@@ -207,6 +205,18 @@ class EngineThread:
             )
         finally:
             self._close(engine)
+
+    def _tick_until_stopped(self, engine: Engine) -> None:
+        try:
+            while not self._stopping:
+                while self._posted:
+                    self._posted.popleft()(engine)
+                engine.doTick(_WAIT_SECONDS)
+        except DuplicateMember:
+            # The other process votes and acknowledges under this name, and this disk has no record of it.
+            if engine.is_founded():
+                engine.log.roll_back()
+            raise
 
     def _beat(self) -> None:
         """Speak for a leader whose thread waits for a slow disk."""
@@ -402,6 +412,7 @@ class EngineThread:
             members=known.members,
             reachable=known.reachable,
             unreached=self._unreached(),
+            refused_copies=self._transport.refused_copies(),
             learners=known.learners,
             disk=self._transport.disk,
             is_settled=known.is_settled,

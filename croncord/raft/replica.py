@@ -67,7 +67,8 @@ class RaftReplica:
     if not where it listens. `on_failure` is called once, on the loop, when this node had to stop
     taking part. `before_snapshot` is awaited before the journal may be cut: what listeners made of
     the commands in it must be on disk by then. `make_room` gives up what is kept for a full disk, and says
-    whether there was anything. Raises ConfigError for settings that cannot be safe.
+    whether there was anything. `instance` identifies this process, so that the other members can refuse a
+    copy of it. Raises ConfigError for settings that cannot be safe.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class RaftReplica:
         on_failure: Callable[[CronCordError], None] | None = None,
         before_snapshot: Callable[[], Awaitable[None]] = nothing_to_wait_for,
         make_room: Callable[[], bool] = lambda: False,
+        instance: str = "",
     ) -> None:
         if not members:
             raise ConfigError(
@@ -125,6 +127,7 @@ class RaftReplica:
             wants=joins_as,
             advertise=advertise,
             make_room=make_room,
+            instance=instance,
         )
 
     # -- port.Replica ------------------------------------------------------------------------

@@ -22,6 +22,15 @@ class Unreached(msgspec.Struct, frozen=True):
     """Since there was one, or since the first attempt."""
 
 
+class RefusedCopy(msgspec.Struct, frozen=True):
+    """A second process that tried to connect with the data of a running member."""
+
+    origin: str
+    """The IP address that it connected from, and the Raft address that it advertised."""
+    seconds: float
+    """Since it was last refused."""
+
+
 class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """What this node knows about the Raft group."""
 
@@ -41,6 +50,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Members this node has a working Raft connection to, itself included."""
     unreached: Mapping[str, Unreached] = {}
     """Nodes that it has tried to reach and has no connection to, by name."""
+    refused_copies: Mapping[str, RefusedCopy] = {}
+    """Copies of other members that this node has refused, by name."""
     learners: tuple[str, ...] = ()
     """On the leader: nodes that receive the log and do not vote."""
     disk: str = ""

@@ -14,10 +14,16 @@ READ = {"type": "read", "id": 1}
 class End:
     """One node's transport with what it was told."""
 
-    def __init__(self, name, secret=SECRET, tls=None, accepted=()):
+    def __init__(self, name, secret=SECRET, tls=None, accepted=(), instance=""):
         self.transport = WireTransport(
-            name=name, listen="127.0.0.1:0", secret=secret, accepted=accepted, tls=tls
+            name=name,
+            listen="127.0.0.1:0",
+            secret=secret,
+            accepted=accepted,
+            tls=tls,
+            instance=instance,
         )
+        self.transport.disk = f"disk of {name}"
         self.address = self.transport.bind()
         self.port = int(self.address.rsplit(":", 1)[1])
         self.connected, self.received = set(), []

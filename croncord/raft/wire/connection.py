@@ -68,6 +68,8 @@ class Connection:
         self.node: Node | None = None
         """Who is at the other end, once that is proved."""
         self.closed = False
+        self.reads = 0
+        """How often data has arrived."""
         self._received = bytearray()
         self._unsent: deque[bytes | memoryview] = deque()
         self.unsent_bytes = 0
@@ -84,6 +86,14 @@ class Connection:
     def peer_names(self) -> frozenset[str] | None:
         """The nodes that the other side's certificate stands for; None without TLS."""
         return self._stream.peer_names
+
+    @property
+    def peer_host(self) -> str:
+        """The IP address of the other side."""
+        try:
+            return str(self._socket.getpeername()[0])
+        except OSError:  # it has reset the connection
+            return "an unknown address"
 
     def _watch(self) -> None:
         events = EVENTS.READ | EVENTS.ERROR
@@ -123,6 +133,7 @@ class Connection:
                 self.close("it closed the connection")
                 return
             self.read_at = time.monotonic()
+            self.reads += 1
             self._received += data
             if len(data) < _RECEIVE_BYTES:
                 break

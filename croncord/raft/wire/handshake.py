@@ -17,6 +17,9 @@ Without a secret (loopback only) the hellos are exchanged and frames are plain.
 
 A node whose cluster has left level 1 names the level behind the protocol. The release a8960ff does not
 know such a protocol and keeps out; later ones compare the level with what they know.
+
+The id of the node's process follows the random bytes of the nonce. Releases up to 0.3.0 reject unknown
+fields in a hello, but accept a nonce of any length.
 """
 
 import hashlib
@@ -39,6 +42,7 @@ _LEVEL_MARK: Final = ", level "
 HELLO_BYTES_MAX: Final = 1024
 TAG_BYTES: Final = 16
 PROOF_BYTES: Final = 32
+_RANDOM_BYTES: Final = 16
 
 
 class HandshakeError(Exception):
@@ -63,6 +67,11 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The level of its cluster, as far as it knows."""
         level = self.protocol.partition(_LEVEL_MARK)[2]
         return int(level) if level.isdecimal() else 1
+
+    @property
+    def instance(self) -> str:
+        """The id of its process, see `duplicates`; empty for a release up to 0.3.0."""
+        return self.nonce[_RANDOM_BYTES:].decode(errors="replace")
 
 
 _decoder = msgspec.msgpack.Decoder(Hello)
@@ -106,6 +115,7 @@ class Handshake:
         secret: bytes | None,
         is_client: bool,
         disk: str = "",
+        instance: str = "",
         level: int = 1,
         accepted: Sequence[bytes] = (),
     ) -> None:
@@ -121,7 +131,7 @@ class Handshake:
                 name=name,
                 address=address,
                 sealed=secret is not None,
-                nonce=os.urandom(16),
+                nonce=os.urandom(_RANDOM_BYTES) + instance.encode(),
                 public=public,
                 disk=disk,
             )

@@ -30,6 +30,8 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     "digest": {"index": int, "digest": str},
     "removed": {"term": int},
     "gone": {},
+    "connected": {"processes": list},
+    "duplicate": {"processes": list},
     "remove": {"name": str},
     "leader_at": {"name": str, "address": str},
     "prevote": {"term": int, "incarnation": int, **_LOG},
@@ -56,6 +58,8 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
 _MAY_HAVE: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
 """What a leader adds since 0.2.0; see `engine.rollback`."""
 _APPEND_BODY = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
+_PROCESS: Final = [str, str, str, int, int]
+"""A row of `processes`; see `duplicates.Process`."""
 
 _MISSING: Final = object()
 _encoder = msgspec.msgpack.Encoder()
@@ -89,6 +93,8 @@ def decode(data: bytes) -> Message:
             raise ValueError("Raft entries are malformed or out of order")
     if message["type"] == "propose" and not all(type(e) is bytes for e in message["entries"]):
         raise ValueError("malformed Raft proposal")
+    if "processes" in fields and not all(map(_is_process, message["processes"])):
+        raise ValueError(f"invalid field processes in a {kind} message")
     return message
 
 
@@ -99,6 +105,10 @@ def _check(message: Message, fields: Mapping[str, type | tuple[type, ...]]) -> N
         is_right = found is kind or (isinstance(kind, tuple) and found in kind)
         if not is_right or (found is int and value < 0):
             raise ValueError(f"invalid field {name} in a {message['type']} message")
+
+
+def _is_process(row: Any) -> bool:
+    return type(row) is list and [type(value) for value in row] == _PROCESS
 
 
 def _is_entry(entry: Any) -> bool:

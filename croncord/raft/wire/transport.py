@@ -17,14 +17,17 @@ from pysyncobj.poller import createPoller
 from pysyncobj.transport import Transport
 
 from croncord.domain.level import LEVEL
+from croncord.errors import DuplicateMember
 from croncord.raft.engine.membership import voter
 from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.raft.wire.connection import Connection
+from croncord.raft.wire.duplicates import DuplicateGuard, Process, decode_process
 from croncord.raft.wire.handshake import Handshake, Hello
 from croncord.raft.wire.messages import Message
 from croncord.raft.wire.resolve import Resolver, split_address
 from croncord.raft.wire.stream import EitherStream, PlainStream, Stream, TlsStream
 from croncord.reasons import cannot_listen, os_error_text
+from croncord.state.port import RefusedCopy
 from croncord.tls.node_certificate import NodeTls
 
 _log = logging.getLogger(__name__)
@@ -36,7 +39,10 @@ RETRY_SECONDS_LESSER: Final = 1.5
 PING_SECONDS: Final = 1.0
 SILENCE_SECONDS: Final = 4.0
 """A connection over which nothing came for this long is half open."""
+REPORT_SECONDS: Final = 1.0
+"""How often the connected processes are reported to the peers, besides at every change."""
 _QUIET_LOG_SECONDS: Final = 30.0
+_HAS_RIVAL: Final = "it is not the only process that runs under this name"
 
 
 class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no types
@@ -50,7 +56,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         secret: bytes | None,
         accepted: Sequence[bytes] = (),
         tls: NodeTls | None = None,
+        instance: str = "",
     ) -> None:
+        """`instance` identifies this process. Without it, copies of a node are not detected."""
         super().__init__(None, None, [])
         self.poller = createPoller("auto")
         self._name, self._listen, self._secret = name, listen, secret
@@ -84,7 +92,12 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self.hints: dict[str, str] = {}
         """Other addresses at which nodes may be: what was agreed may be from before they moved."""
         self._refused: frozenset[str] = frozenset()
-        self._disks: dict[Connection, str] = {}
+        self._hellos: dict[Connection, Hello] = {}
+        self._instance = instance
+        self._guard = DuplicateGuard()
+        self._report_at = 0.0
+        self._original: Process | None = None
+        """The running process of which this one is a copy, once a peer has said so."""
 
     # -- pysyncobj's interface ---------------------------------------------------------------
 
@@ -136,8 +149,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
     def refuse(self, disks: frozenset[str]) -> None:
         """Have nothing to do with these disks from now on, and tell them so."""
         self._refused = disks
-        for connection, disk in list(self._disks.items()):
-            if disk in disks:
+        for connection, hello in list(self._hellos.items()):
+            if hello.disk in disks:
                 self._dismiss(connection)
 
     def _dismiss(self, connection: Connection) -> None:
@@ -174,14 +187,19 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         connection = self._connections.get(node.id)
         return 0 if connection is None else connection.unsent_bytes
 
-    def on_tick(self) -> None:
-        """Open what is missing, close what is stuck, keep quiet connections alive."""
+    def _check_may_continue(self) -> None:
         if self._unknown_level:
             raise Halted(
                 f"The cluster is at feature level {self._unknown_level}, but this release of CronCord supports "
                 f"feature levels up to {LEVEL}",
                 hint="Install the release that the other nodes run, and start this node again.",
             )
+        if self._original is not None:
+            raise DuplicateMember(self._name, self._original.address)
+
+    def on_tick(self) -> None:
+        """Open what is missing, close what is stuck, keep quiet connections alive."""
+        self._check_may_continue()
         now = time.monotonic()
         if self._accept_after and now > self._accept_after and self._listener is not None:
             self._accept_after = 0.0
@@ -200,6 +218,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
                 connection.read_at += paused  # what came meanwhile is not read yet
             if now - connection.read_at > SILENCE_SECONDS:
                 connection.close("it is not responding")
+        if now >= self._report_at:
+            self._report_processes()
         self.keep_alive()
         for node in list(self._nodes.values()):
             if node.id not in self._connections and node.id not in self._dialling:
@@ -269,6 +289,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             name=self._name,
             address=self.advertised or self._listen,
             disk=self.disk,
+            instance=self._instance,
             level=self.level,
             secret=self._secret,
             accepted=self._accepted,
@@ -281,7 +302,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             stream=stream,
             is_client=is_client,
             on_open=self._on_open,
-            on_message=self._onMessageReceived,
+            on_message=self._on_message,
             on_close=self._on_close,
         )
         self._handshaking.add(connection)
@@ -321,6 +342,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if theirs.disk and theirs.disk in self._refused:
             self._dismiss(connection)
             return None
+        if self._is_guarded(theirs) and (rival := self._guard.rival_of(theirs, self._processes())):
+            self._decline_copy(connection, theirs, rival)
+            return None
         key = theirs.name
         node = self._nodes.get(key) or voter(key, theirs.address)
         older = self._connections.get(key)
@@ -330,10 +354,62 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             older.close("it reconnected")
         self._connections[key] = connection
         self._unreached.pop(key, None)
-        self._disks[connection] = theirs.disk
+        self._hellos[connection] = theirs
         connection.node = node
+        if self._is_guarded(theirs):
+            self._guard.admit(theirs, time.monotonic())
+            self._report_processes()
         self._onNodeConnected(node)
         return node
+
+    def _is_guarded(self, theirs: Hello) -> bool:
+        """Whether both sides identify their processes. Older releases reject messages about them."""
+        return bool(self._instance and theirs.instance and theirs.disk)
+
+    def _guarded(self) -> list[tuple[Connection, Hello]]:
+        return [(link, hello) for link, hello in self._hellos.items() if self._is_guarded(hello)]
+
+    def _processes(self) -> list[Process]:
+        return [self._guard.describe(hello, link.reads) for link, hello in self._guarded()]
+
+    def _report_processes(self) -> None:
+        """Send every peer the processes that this node is connected to."""
+        now = time.monotonic()
+        self._report_at = now + REPORT_SECONDS
+        report = {"type": "connected", "processes": [it.encode(now) for it in self._processes()]}
+        for connection, _ in self._guarded():
+            self.send(connection.node, report)
+
+    def _decline_copy(self, connection: Connection, theirs: Hello, rival: Process) -> None:
+        """Close the connection. The process tries again, until its rival is known to be alive."""
+        now = time.monotonic()
+        if self._guard.is_copy(theirs, rival, now):
+            origin = f"{connection.peer_host} (Raft address {theirs.address})"
+            self._guard.note_refusal(theirs.name, origin, now)
+            if self._is_time_to_log(f"copy of {theirs.name}"):
+                _log.warning("refused a second process running as %s from %s", theirs.name, origin)
+            connection.send({"type": "duplicate", "processes": [rival.encode(now)]})
+        connection.flush()
+        connection.close(_HAS_RIVAL)
+
+    def _on_message(self, node: Node, message: Message) -> None:
+        if message["type"] not in {"connected", "duplicate"}:
+            self._onMessageReceived(node, message)
+            return
+        now = time.monotonic()
+        processes = [decode_process(row, now) for row in message["processes"]]
+        if message["type"] == "duplicate":
+            rivals = (it for it in processes if it.is_rival_of(self.disk, self._instance))
+            self._original = next(filter(self._guard.must_stop, rivals), self._original)
+            return
+        self._guard.receive(node.id, processes)
+        for connection, hello in self._guarded():
+            if self._guard.must_disconnect(self._guard.describe(hello, connection.reads)):
+                connection.close(_HAS_RIVAL)
+
+    def refused_copies(self) -> dict[str, RefusedCopy]:
+        """Return the copies of members that this node has refused, by name. Any thread."""
+        return self._guard.refused(time.monotonic())
 
     def _wrong_name(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
         """Say what is wrong with the name that the other side gave; empty if nothing is."""
@@ -352,19 +428,21 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
 
     def _on_close(self, connection: Connection, reason: str) -> None:
         self._handshaking.discard(connection)
-        self._disks.pop(connection, None)
+        if self._hellos.pop(connection, None) is not None:
+            self._report_at = 0.0
         for name, dialled in list(self._dialling.items()):
             if dialled is connection:
                 del self._dialling[name]
                 self._complain(name, reason)
                 self._without_tls ^= {name}
         node = connection.node
-        if node is None and not connection.is_client:
+        if node is None and not connection.is_client and reason != _HAS_RIVAL:
             self._complain("an unidentified client", reason, "from")
         if node is None:
             return
         if self._connections.get(node.id) is connection:
             del self._connections[node.id]
+            self._guard.forget(node.id)
             self._complain(node.id, reason)
             self._onNodeDisconnected(node)
 
@@ -382,7 +460,12 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
     def _complain(self, name: str, reason: str, way: str = "to") -> None:
         """Log once in a while why there is no connection to a node, or from a stranger."""
         self._note_unreached(name, reason)
-        now = time.monotonic()
-        if now - self._complained_at.get(name, -_QUIET_LOG_SECONDS) >= _QUIET_LOG_SECONDS:
-            self._complained_at[name] = now
+        if self._is_time_to_log(name):
             _log.info("no Raft connection %s %s: %s", way, name, reason)
+
+    def _is_time_to_log(self, subject: str) -> bool:
+        now = time.monotonic()
+        if now - self._complained_at.get(subject, -_QUIET_LOG_SECONDS) < _QUIET_LOG_SECONDS:
+            return False
+        self._complained_at[subject] = now
+        return True
