@@ -10,7 +10,7 @@ import hmac
 
 from aiohttp import web
 
-from croncord.errors import Forbidden, Unauthenticated
+from croncord.errors import Forbidden, NotReady, Unauthenticated
 from croncord.service.caller import Caller
 from croncord.service.sessions import SESSION_SECONDS
 from croncord.web.forms import form_of
@@ -49,6 +49,20 @@ def address_of(request: web.Request) -> str:
 
 async def identify(request: web.Request) -> None:
     """Note who asks, if anybody known does. Raises Unauthenticated for a token that is not known."""
+    found = await _authenticate(request)
+    if found is not None:
+        request[_CALLER] = found
+
+
+async def is_anonymous(request: web.Request) -> bool:
+    """Whether the request lacks valid credentials at this moment."""
+    try:
+        return await _authenticate(request) is None
+    except (Unauthenticated, NotReady):
+        return True
+
+
+async def _authenticate(request: web.Request) -> Caller | None:
     header = request.headers.get("Authorization")
     access = request.app[SERVICES].access
     if header is not None:
@@ -59,12 +73,9 @@ async def identify(request: web.Request) -> None:
                 "the Authorization header must have the format `Bearer TOKEN`",
                 hint="Send `Authorization: Bearer TOKEN`.",
             )
-        request[_CALLER] = await access.authenticate_token(token, address_of(request))
-        return
+        return await access.authenticate_token(token, address_of(request))
     cookie = cookie_of(request)
-    found = access.session(cookie, address_of(request)) if cookie else None
-    if found is not None:
-        request[_CALLER] = found
+    return access.session(cookie, address_of(request)) if cookie else None
 
 
 def confirm(request: web.Request) -> None:

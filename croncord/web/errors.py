@@ -21,6 +21,10 @@ from croncord.web.parts import is_api
 
 _log = logging.getLogger(__name__)
 _RETRY_AFTER_SECONDS = 1
+_ERRORS_MAX = 100
+_DETAIL_CHARACTERS_MAX = 8000
+_MESSAGE_CHARACTERS_MAX = 2000
+_FIELD_CHARACTERS_MAX = 300
 _TITLES = {405: "Method not allowed", 415: "Unsupported media type"}
 
 
@@ -63,9 +67,12 @@ def problem_of(error: Exception) -> Problem:
             type=_type(error.kind),
             title=error.title,
             status=error.status,
-            detail=error.message,
-            hint=error.hint,
-            errors=list(error.errors) if isinstance(error, Invalid) else [],
+            detail=_shortened(error.message, _DETAIL_CHARACTERS_MAX),
+            hint=_shortened(error.hint),
+            errors=[
+                FieldError(_shortened(it.field, _FIELD_CHARACTERS_MAX), _shortened(it.message))
+                for it in (error.errors[:_ERRORS_MAX] if isinstance(error, Invalid) else ())
+            ],
             outcome="unknown" if isinstance(error, OutcomeUnknown) else "",
         )
     if isinstance(error, web.HTTPException):
@@ -83,6 +90,11 @@ def problem_of(error: Exception) -> Problem:
         detail="an unexpected error occurred on this node",
         hint=f"For details, search this node's daemon log for the error ID {number}.",
     )
+
+
+def _shortened(text: str, limit: int = _MESSAGE_CHARACTERS_MAX) -> str:
+    """Cut the middle out of a long text: it quotes the request there, and ends with the cause."""
+    return text if len(text) <= limit else f"{text[: limit // 2]}…{text[-limit // 2 :]}"
 
 
 def _of_aiohttp(error: web.HTTPException) -> Problem:

@@ -16,8 +16,6 @@ from croncord.service.given_files import BYTES_MAX, GivenFile, file_name
 MULTIPART: Final = "multipart/form-data"
 FILES_BYTES_MAX: Final = 2 * 2**20
 """What the files of a form may have together; a field may take less."""
-FORM_BYTES_MAX: Final = 64 * 2**20
-"""So much may come in. Beyond it a form is refused as a whole."""
 PIECE_SECONDS: Final = 60.0
 """So long each piece of a file for a run may take."""
 _CHUNK_BYTES: Final = 2**16
@@ -28,6 +26,29 @@ _STARTS_RUN: Final = frozenset(
         "/api/v1/runs/{run}/continue",
         "/api/v1/start/{job_id}/{key}",
     )
+)
+
+
+class BodyLimit(NamedTuple):
+    """How large a multipart form may be, and what to do about a larger one."""
+
+    size: int
+    hint: str
+
+    def check(self, size: int | None) -> None:
+        """Raise TooLarge if a declared or received size exceeds the limit."""
+        if size is not None and size > self.size:
+            raise TooLarge(f"the form is larger than {self.size // 2**20} MiB", hint=self.hint)
+
+
+ANONYMOUS_LIMIT: Final = BodyLimit(4 * 2**20, "Sign in, then send the form again.")
+NO_FILES_LIMIT: Final = BodyLimit(4 * 2**20, "The job has no file parameter. Omit the files.")
+_PAGE_LIMIT: Final = BodyLimit(
+    64 * 2**20, "The limit is 1 MiB for a script and 2 MiB for a calendar file."
+)
+_RUN_LIMIT: Final = BodyLimit(
+    BYTES_MAX + NO_FILES_LIMIT.size,
+    f"The limit for input files is {BYTES_MAX // 2**20} MiB per run.",
 )
 
 
@@ -44,7 +65,13 @@ class Upload(NamedTuple):
 
 Form = MultiDictProxy[str | Upload]
 _FORM: web.RequestKey[Form] = web.RequestKey("form", MultiDictProxy)
+_LIMIT: web.RequestKey[BodyLimit] = web.RequestKey("form_limit", BodyLimit)
 _STORED: web.RequestKey[list[IO[bytes]]] = web.RequestKey("stored", list)
+
+
+def limit_form(request: web.Request, limit: BodyLimit) -> None:
+    """Lower the limit for the request's form, before the form is read."""
+    request[_LIMIT] = limit
 
 
 async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form:
@@ -99,6 +126,8 @@ async def store(
     Raises TooLarge, Malformed when nothing more comes, StoreError when there is no room on this node.
     """
     size = 0
+    if request.content_type != MULTIPART and (request.content_length or 0) > room:
+        raise _files_too_large()
     try:
         file: IO[bytes] = await asyncio.to_thread(tempfile.TemporaryFile)
         request[_STORED] = [*request.get(_STORED, ()), file]
@@ -109,14 +138,26 @@ async def store(
                 return file, size
             size += len(piece)
             if size > room:
-                raise TooLarge(
-                    f"the input files exceed the limit of {BYTES_MAX // 2**20} MiB per run"
-                )
+                raise _files_too_large()
+            _check_received(request)
             await asyncio.to_thread(file.write, piece)
     except TimeoutError:
         raise Malformed(f"the upload stalled for {PIECE_SECONDS:.0f} seconds") from None
     except OSError as error:
         raise StoreError(f"this node cannot store the file: {os_error_text(error)}") from error
+
+
+def _files_too_large() -> TooLarge:
+    return TooLarge(f"the input files exceed the limit of {BYTES_MAX // 2**20} MiB per run")
+
+
+def _limit_of(request: web.Request) -> BodyLimit:
+    return request.get(_LIMIT) or (_RUN_LIMIT if starts_run(request) else _PAGE_LIMIT)
+
+
+def _check_received(request: web.Request) -> None:
+    """Enforce the limit for a body that is chunked or compressed."""
+    _limit_of(request).check(request.content.total_bytes)
 
 
 def drop_stored(request: web.Request) -> None:
@@ -126,6 +167,8 @@ def drop_stored(request: web.Request) -> None:
 
 
 async def _pairs(request: web.Request) -> MultiDict[str | Upload]:
+    if (size := request.content_length or 0) > request.client_max_size:
+        raise web.HTTPRequestEntityTooLarge(request.client_max_size, size)
     pairs = (await request.post()).items()
     return MultiDict((name, value) for name, value in pairs if isinstance(value, str))
 
@@ -133,16 +176,18 @@ async def _pairs(request: web.Request) -> MultiDict[str | Upload]:
 async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[str | Upload]:
     fields: MultiDict[str | Upload] = MultiDict()
     is_for_run, run_room = brings_files(request), BYTES_MAX
-    text_room, file_room, form_room = request.client_max_size, FILES_BYTES_MAX, FORM_BYTES_MAX
+    text_room, file_room = request.client_max_size, FILES_BYTES_MAX
+    _limit_of(request).check(request.content_length)
     try:
         async for part in await request.multipart():
             if not isinstance(part, BodyPartReader) or part.name is None:
                 raise Malformed("a form field has no name")
             if len(fields) == request.client_max_fields:
                 raise TooLarge(f"the form has more than {request.client_max_fields:,} fields")
+            _check_received(request)
             is_file = part.filename is not None
             if part.filename and is_for_run and not keeps_run_files:
-                await part.release()
+                await _read(request, part, 0)
                 fields.add(part.name, Upload(part.filename, 0, b""))
                 continue
             if part.filename and is_for_run:
@@ -150,8 +195,7 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
                 run_room -= size
                 fields.add(part.name, Upload(part.filename, size, b"", file))
                 continue
-            data, size = await _read(part, file_room if is_file else text_room, form_room)
-            form_room -= size
+            data, size = await _read(request, part, file_room if is_file else text_room)
             if part.filename:
                 file_room -= len(data)
                 fields.add(part.name, Upload(part.filename, size, data))
@@ -165,16 +209,12 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
     return fields
 
 
-async def _read(part: BodyPartReader, at_most: int, form_room: int) -> tuple[bytes, int]:
+async def _read(request: web.Request, part: BodyPartReader, at_most: int) -> tuple[bytes, int]:
     """Return what a part holds, nothing if that is more than `at_most` bytes, and its size."""
     data, size = bytearray(), 0
     while chunk := await part.read_chunk(_CHUNK_BYTES):
         size += len(chunk)
-        if size > form_room:
-            raise TooLarge(
-                f"the form is larger than {FORM_BYTES_MAX // 2**20} MiB",
-                hint="The limit is 1 MiB for a script and 2 MiB for a calendar file.",
-            )
+        _check_received(request)
         if size <= at_most:
             data += chunk
     return bytes(data) if size <= at_most else b"", size

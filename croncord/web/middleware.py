@@ -14,10 +14,11 @@ from croncord.errors import Malformed, NotReady, Unauthenticated
 from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
 from croncord.web import auth, errors
 from croncord.web.api.body import BODY_SECONDS
-from croncord.web.forms import brings_files, drop_stored, form_of
+from croncord.web.forms import ANONYMOUS_LIMIT, brings_files, drop_stored, form_of, limit_form
 from croncord.web.host_check import check_host, check_origin, is_own_machine
 from croncord.web.parts import SERVICES, SITE, is_api, is_public, path_for_logs
 from croncord.web.stream import stream_ended
+from croncord.web.uploads import check_upload
 from croncord.web.visit import lead_back, visit_of
 
 RequestCounter = Callable[[str, str, int], None]
@@ -84,7 +85,7 @@ def observe(count: RequestCounter) -> Middleware:
                 logging.DEBUG if quiet else logging.INFO,
                 "%s %s %d %.0f ms %s %s",
                 request.method,
-                path_for_logs(request.rel_url.raw_path),
+                path_for_logs(request.rel_url.raw_path, status),
                 status,
                 (time.monotonic() - begun) * 1000,
                 auth.caller_name(request),
@@ -97,7 +98,7 @@ def observe(count: RequestCounter) -> Middleware:
 def _tell_denied(request: web.Request, status: int) -> None:
     """Note who was refused what: attempts are no changes, so the audit trail does not have them."""
     by, address = auth.caller_name(request), auth.address_of(request)
-    path = path_for_logs(request.rel_url.raw_path)
+    path = path_for_logs(request.rel_url.raw_path, status)
     _log.warning(
         "denied: %d %s %s to %s from %s",
         status,
@@ -141,10 +142,14 @@ async def check_site(request: web.Request, handler: Handler) -> web.StreamRespon
 async def take_form(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Have a form come in as a whole before anything looks at it; one that drips is refused.
 
-    One with files for a run waits until it is known who sends it.
+    A form with files for a run is read only after the caller's permissions are checked. An anonymous
+    caller's form has a low limit, and is read here only for a public page.
     """
     is_form = request.content_type in auth.FORMS and not is_api(request.path)
-    if is_form and not brings_files(request):
+    is_anonymous = is_form and await auth.is_anonymous(request)
+    if is_anonymous:
+        limit_form(request, ANONYMOUS_LIMIT)
+    if is_form and not brings_files(request) and (not is_anonymous or is_public(request.path)):
         try:
             async with asyncio.timeout(BODY_SECONDS):
                 await form_of(request)
@@ -168,7 +173,7 @@ async def check_caller(request: web.Request, handler: Handler) -> web.StreamResp
             await auth.identify(request)
         return await handler(request)
     await auth.identify(request)
-    auth.caller(request)
+    await check_upload(request, auth.caller(request))
     await auth.check_csrf(request)
     token = caller_check.set(partial(auth.confirm, request))
     try:

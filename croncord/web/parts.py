@@ -37,12 +37,25 @@ PUBLIC_PREFIXES = ("/static/", "/internal/", *SECRET_PREFIXES)
 """Open to everybody: assets, and what proves itself in its own way."""
 
 
-_SECRET_PATH: Final = re.compile(f"({'|'.join(SECRET_PREFIXES)})[^/]*/.*")
+_SECRET_PATH: Final = re.compile(f"({'|'.join(SECRET_PREFIXES)}).+")
+_LONG_WORD: Final = re.compile(r"[\w%-]{20,}")
 
 
-def path_for_logs(path: str) -> str:
-    """Return a path without the secret that it may have."""
-    return _SECRET_PATH.sub(r"\1…", path)[:300]
+def path_for_logs(path: str, status: int) -> str:
+    """Return a path without the key of a webhook or ping URL.
+
+    A mistyped URL can have its key anywhere, so a failed request loses every word that may be one.
+    """
+    path = _SECRET_PATH.sub(r"\1…", path)
+    if status >= web.HTTPMultipleChoices.status_code:
+        path = _LONG_WORD.sub(_masked, path)
+    return path[:300]
+
+
+def _masked(word: re.Match[str]) -> str:
+    """Mask a word in mixed case. Keys have it; IDs and most names do not."""
+    text = word[0]
+    return text if text in (text.lower(), text.upper()) else "…"
 
 
 def is_public(path: str) -> bool:

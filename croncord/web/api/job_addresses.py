@@ -28,7 +28,15 @@ from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_c
 from croncord.web.api.jobs import JOB
 from croncord.web.api.repository_deliveries import read_delivery, sender_of
 from croncord.web.api.waiting import WaitQuery, wait_for_end
-from croncord.web.forms import MULTIPART, files_of, form_of, pieces_of, store
+from croncord.web.forms import (
+    MULTIPART,
+    NO_FILES_LIMIT,
+    files_of,
+    form_of,
+    limit_form,
+    pieces_of,
+    store,
+)
 from croncord.web.visit import site_of
 
 _FORM: Final = re.compile(rb"\w+=[^\s&]*(&\w+=[^\s&]*)*", re.ASCII)
@@ -171,6 +179,8 @@ async def _wanted(call: Call[ResultQuery], asked: Sequence[Parameter]) -> tuple[
     request = call.request
     names = [it.name for it in asked if it.kind == "file"]
     if request.content_type == MULTIPART:
+        if not names:
+            limit_form(request, NO_FILES_LIMIT)
         form = await form_of(request)
         texts = [(name, value) for name, value in form.items() if isinstance(value, str)]
         return StartBody(environment=_once(texts)), files_of(form)

@@ -53,6 +53,8 @@ def sender_of(request: web.Request) -> Forge | None:
 async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Delivery:
     """Return the request's delivery. Raises Forbidden, Malformed, TooLarge."""
     headers = request.headers
+    if sender == "gitlab":
+        _authenticate(request, sender, secret)  # before the body, which GitHub's signature needs
     body = await read_bytes(
         request.clone(client_max_size=PAYLOAD_BYTES_MAX + 1),
         at_most=PAYLOAD_BYTES_MAX,
@@ -66,7 +68,6 @@ async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Del
         event = github_event(headers.get(_EVENT_HEADERS[sender], ""), object_in(body))
         delivery_id = headers.get("X-GitHub-Delivery", "")
     else:
-        _authenticate(request, sender, secret)
         event = gitlab_event(object_in(body))
         delivery_id = headers.get("Idempotency-Key") or headers.get("X-Gitlab-Event-UUID", "")
     _check(event, sender)

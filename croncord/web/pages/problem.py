@@ -54,7 +54,8 @@ async def _again(request: web.Request) -> list[tuple[str, str]] | None:
 
     None if a secret is among them, except of a run: its page asks for what is not kept.
     """
-    if request.method != "POST" or (request.content_length or 0) > _KEPT_BYTES_MAX:
+    size = request.content_length if request.body_exists else 0
+    if request.method != "POST" or size is None or size > _KEPT_BYTES_MAX:
         return None
     fields, lacks = kept_in_page((await form_of(request)).items())
     if lacks:

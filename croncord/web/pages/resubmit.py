@@ -55,7 +55,7 @@ async def carried_from(request: web.Request) -> Carried | None:
     try:
         async with asyncio.timeout(BODY_SECONDS):
             form = await form_of(request, keeps_run_files=False)
-    except (TimeoutError, Malformed, TooLarge):
+    except (TimeoutError, Malformed, TooLarge, web.HTTPClientError, web.RequestPayloadError):
         return None
     return _carried(request.path_qs, form.items())
 

@@ -83,7 +83,7 @@ async def test_files_share_their_room_and_of_a_larger_one_the_size_is_known(read
     ],
 )  # fmt: skip
 async def test_what_is_no_form_or_too_large_is_refused(read, monkeypatch, data, kind, words):
-    monkeypatch.setattr(forms, "FORM_BYTES_MAX", 1000)
+    monkeypatch.setattr(forms, "_PAGE_LIMIT", forms.BodyLimit(1000, ""))
     error = await read(data, headers=MULTIPART if isinstance(data, bytes) else None)
     assert isinstance(error, kind)
     assert words in error.message
