@@ -20,6 +20,7 @@ _RUN_OF = {
     "backfill": "backfill run",
     "backfill_step": "backfill step",
     "rerun": "rerun",
+    "ping": "ping",
 }
 """By `Notice.source`; all others are scheduled runs."""
 _DROPPED_BECAUSE = {

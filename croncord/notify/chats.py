@@ -22,7 +22,8 @@ from croncord.notify.webhook import Answer, Receipt, Taken, post_json
 
 _BREAK: Final = "\u200b"
 _MARKS: Final = re.compile(r"([\\`*_~|\[\]#>])")
-_GOOGLE_TAG: Final = re.compile(r"<(?=\S)")
+_TAG: Final = re.compile(r"<(?=\S)")
+_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\w)")
 _FENCE: Final = "```"
 
 
@@ -53,8 +54,18 @@ async def slack(to: Address, told: Told) -> Receipt:
 
 async def mattermost(to: Address, told: Told) -> Receipt:
     """Post to an incoming webhook, which answers `ok` and reads Markdown."""
-    text = _message(told, 4000, calls_nobody, marks=_MARKS)
+    text = _message(told, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
     return await post_json(to.url, {"text": text}, taken=_says_ok)
+
+
+def without_tags(text: str) -> str:
+    """Break up `<url|label>`, `<users/all>` and HTML with an invisible character."""
+    return _TAG.sub(f"<{_BREAK}", text)
+
+
+def _no_mentions(text: str) -> str:
+    """Break up `@name`, which notifies a user or group in Mattermost and Telegram."""
+    return _MENTION.sub(f"@{_BREAK}", calls_nobody(text))
 
 
 def _says_ok(answer: Answer) -> str | None:
@@ -80,7 +91,7 @@ async def discord(to: Address, told: Told) -> Receipt:
 
 async def google_chat(to: Address, told: Told) -> Receipt:
     """Post to a webhook, which answers with the message and refuses fields that it does not know."""
-    text = _message(told, 4000, lambda words: _GOOGLE_TAG.sub(f"<{_BREAK}", words))
+    text = _message(told, 4000, without_tags)
     return await post_json(to.url, {"text": text}, taken=id_in("name"))
 
 
@@ -175,7 +186,7 @@ async def ntfy(to: Address, told: Told) -> Receipt:
 
 def _head(told: Told) -> str:
     lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
-    words = _first_lines(lines, 4095 - _utf16(told.link), _utf16)
+    words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(told.link), _utf16)
     return "\n".join(filter(None, (words, told.link)))
 
 
@@ -192,7 +203,9 @@ def _message(
     """
 
     def plain(words: str) -> str:
-        return escaped(words) if marks is None else marks.sub(r"\\\1", escaped(words))
+        if marks is None:
+            return escaped(words.replace(_FENCE, f"``{_BREAK}`"))
+        return marks.sub(r"\\\1", escaped(words))
 
     lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
     link = escaped(told.link)

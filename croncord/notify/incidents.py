@@ -4,7 +4,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from croncord.domain.notification_text import circumstances, headline, output
-from croncord.notify.chats import Address, Told, id_in
+from croncord.notify.chats import Address, Told, id_in, without_tags
 from croncord.notify.webhook import Answer, Receipt, post_json
 
 _ENDS: Final = frozenset({"recovery", "success", "quorum", "test"})
@@ -51,7 +51,7 @@ async def opsgenie(to: Address, told: Told) -> Receipt:
     opened: dict[str, Any] = {
         "message": f"CronCord: {headline(told.notice)}"[:130],
         "alias": alias,
-        "description": f"{headline(told.notice)}\n\n{words}"[:15_000],
+        "description": without_tags(f"{headline(told.notice)}\n\n{words}")[:15_000],
         "source": "CronCord",
         "entity": told.notice.job,
         "priority": "P2" if told.notice.kind in _PRESSING else "P3",
