@@ -321,6 +321,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Of one processor; the whole tree together."""
     files_bytes: int | None = None
     """So much of what it leaves in `$CRONCORD_FILES` is kept; None: it has no such directory."""
+    needs_own_user: bool = False
+    """Whether the start is refused if `user` is root or the daemon's user."""
     upstream_files: Path | None = None
     given_files: Path | None = None
     """What `Runner.fetch_files` and `fetch_given` gave; it becomes the run's own."""

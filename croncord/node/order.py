@@ -136,6 +136,12 @@ def draw_up(
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
     account = find_account(request.user)
+    if request.needs_own_user and not (account.is_other and account.uid):
+        raise StartRefused(
+            f"{account.name} is root or the daemon's user on this node, and the job was saved with "
+            "a grant that does not name that user. Set another `user`, or ask an admin to add it "
+            "to the grant's `run_as` and save the job again."
+        )
     prepared = prepare_script(request.script)
     name = directory_name(request.key)
     directory = f"{runs}/{name}"

@@ -98,6 +98,7 @@ class Starter:
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
             raise NotStarted("the job definition no longer exists")
+        job = self._with_trusted_tags(job)
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
             detail = (
                 "the node accepted the run but did not start it by the latest allowed start time "
@@ -111,6 +112,19 @@ class Starter:
             return await self._start_with(key, job, inputs)
         finally:
             inputs.discard()
+
+    def _with_trusted_tags(self, job: Job) -> Job:
+        """Return the job without the tags that give it no access. Raises NotStarted."""
+        if not job.rights.foreign_tags:
+            return job
+        node = self._replica.state.nodes.get(self._name)
+        if node is not None and node.only_for and set(node.only_for).isdisjoint(job.trusted_tags):
+            raise NotStarted(
+                "this node is reserved for a tag that was added to the job by a user without a "
+                "grant for it. Remove the tag, or ask an operator of that tag to save the job."
+            )
+        spec = msgspec.structs.replace(job.spec, tags=job.trusted_tags)
+        return msgspec.structs.replace(job, spec=spec)
 
     async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
         run = self._current(key)
@@ -222,6 +236,7 @@ def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
         given_files=inputs.given_files,
         working_directory=spec.working_directory,
         user=spec.user,
+        needs_own_user=job.rights.needs_own_user,
         timeout_seconds=spec.timeout_seconds,
         kill_grace_seconds=spec.kill_grace_seconds,
         log_bytes=min(spec.limits.log_bytes, spec.retention.bytes or spec.limits.log_bytes),

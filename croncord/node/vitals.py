@@ -10,6 +10,7 @@ import psutil
 from croncord.clock import Clock
 from croncord.domain.health import HealthCheck
 from croncord.node.cgroup_root import CgroupRoot
+from croncord.node.order import find_account
 from croncord.node.pressure import Room, pressure
 from croncord.vitals import Vitals
 
@@ -50,6 +51,7 @@ class VitalsProbe:
         self._certificate_end = certificate_end
         self._name = name
         self._version = version
+        self._daemon_user = find_account("").name
         self.withheld = ""
         """Why the node takes no new runs though the machine is short of nothing, as half a sentence."""
         self.pressure = ""
@@ -91,6 +93,7 @@ class VitalsProbe:
             progress=self._progress(),
             holds_cpu=self._groups.holds_cpu,
             groups_lack=self._groups.lacking,
+            daemon_user=self._daemon_user,
             certificate_expires_at=self._certificate_end(),
             clock_offset_ms=self._clock_offset_ms(),
             checks=self._checks(),

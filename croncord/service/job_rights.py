@@ -7,8 +7,9 @@ decided when the job is saved is stored in `JobRights`, and nodes enforce it whe
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobRights, JobSpec
+from croncord.domain.policy import matches
 from croncord.errors import FieldError, Invalid
-from croncord.service.caller import Caller
+from croncord.service.caller import Caller, UserForbidden
 from croncord.service.lookup import may_use_secret
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -24,6 +25,8 @@ def require_definition(
     state = cluster.state
     caller.require_define(spec)
     needs_own_user = not caller.is_granted_user(spec)
+    if needs_own_user:
+        _reject_daemon_user(cluster, caller, spec)
     if tag := denied_reservation(state, caller, spec):
         message = (
             f"nodes are reserved for the tag {tag!r}, and your grants do not allow this job on "
@@ -52,6 +55,20 @@ def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> st
         if tags and not caller.may_define(replace(spec, tags=tags)):
             return tags[0]
     return ""
+
+
+def _reject_daemon_user(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
+    for report in cluster.node_reports():
+        node = cluster.state.nodes.get(report.vitals.name)
+        if report.vitals.daemon_user == spec.user and node and matches(spec.target, node):
+            message = (
+                f"{spec.user} is the daemon's user on node {node.name}, and no grant of "
+                f"{caller.name} names that user"
+            )
+            raise UserForbidden(
+                message,
+                hint="Set another `user`, or ask an admin to add this one to your grant's `run_as`.",
+            )
 
 
 def _require_secrets(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> None:

@@ -74,6 +74,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """Whether runs with `limits.cpu_percent` can be given to it."""
     groups_lack: str | None
     """Why its runs have no control group or one that does not bound everything; `` when all is well."""
+    daemon_user: str | None
+    """The Unix user that its daemon runs as; null if it has not reported one."""
     checks: tuple[HealthCheck, ...]
     """What the node itself finds wrong with it."""
     certificate_expires_at: Time | None
@@ -219,6 +221,7 @@ class NodeWatch:
             behind_seconds=round(seen.behind_seconds, 1) if seen and not is_worker(node) else None,
             holds_cpu=vitals.holds_cpu if vitals else None,
             groups_lack=vitals.groups_lack if vitals else None,
+            daemon_user=(vitals and vitals.daemon_user) or None,
             checks=vitals.checks if vitals else (),
             certificate_expires_at=iso(vitals.certificate_expires_at) if vitals else None,
             log_level=None if is_over else node.log_level or None,

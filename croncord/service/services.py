@@ -84,7 +84,7 @@ class Services:
         `freeze` has this node stand still for a drill. `peer_answers` are what other nodes say while
         this one hears no leader.
         """
-        state_client = StateClient(replica, clock, vault)
+        state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
         self.name = name
         self.clock = clock

@@ -6,7 +6,7 @@ one command; a refusal becomes an exception.
 """
 
 import functools
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta
@@ -37,6 +37,7 @@ from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_comman
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
 from croncord.state.state import ClusterState, Refusal
+from croncord.vitals import NodeReport
 
 _Given = ParamSpec("_Given")
 _Made = TypeVar("_Made")
@@ -87,7 +88,14 @@ caller_address: ContextVar[str] = ContextVar("caller_address", default="")
 class StateClient:
     """The replica and the clock, as the services use them."""
 
-    def __init__(self, replica: Replica, clock: Clock, vault: Vault | None = None) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        clock: Clock,
+        vault: Vault | None = None,
+        node_reports: Callable[[], Sequence[NodeReport]] = tuple,
+    ) -> None:
+        self.node_reports = node_reports
         self._vault = vault
         self.replica = replica
         self.clock = clock

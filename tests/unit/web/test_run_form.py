@@ -36,6 +36,16 @@ async def test_a_job_is_started_with_other_values(visitor):
     assert "us</textarea>" in page
 
 
+async def test_form_offers_only_the_variables_that_the_user_may_set(visitor):
+    grants = [{"role": "operator", "tags": ["web"]}]
+    await visitor.sign_in("viewer")
+    await visitor.office.services.people.change_user(ADMIN, "the-viewer", {"grants": grants})
+    await visitor.office.job("report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"])
+    page = await visitor.text("/jobs/report/run")
+    assert ("environment.REGION" in page, "environment.PATH" in page) == (True, False)
+    assert (await visitor.post("/jobs/report/run", **{"environment.PATH": "/srv"})).status == 403
+
+
 ASKED = [
     {"name": "CUSTOMER", "title": "Customer number", "pattern": "[0-9]{4}", "required": True},
     {"name": "REGION", "kind": "choice", "choices": ["eu", "us"], "default": "eu"},

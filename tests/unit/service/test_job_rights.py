@@ -1,0 +1,295 @@
+"""Tags, Unix users and dependencies give a team no more access than its grants do."""
+
+from datetime import timedelta
+
+import msgspec
+import pytest
+from sample_services import ADMIN, OPERATOR
+
+from croncord.domain.credentials import Grant
+from croncord.domain.model import JobRights, JoinToken
+from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.service import Caller
+from croncord.service.job_check import JobChanges
+from croncord.vitals import NodeReport, Vitals
+
+BOTH = ["team-a", "team-b"]
+
+
+def operator(tag, *more, **limits):
+    grants = (Grant(role="operator", tags=(tag,), **limits), *more)
+    return Caller(f"user:{tag}", "viewer", "", grants=grants)
+
+
+TEAM_A = operator("team-a", run_as=("a",))
+TEAM_B = operator("team-b", run_as=("b",))
+READER_OF_B = operator("team-a", Grant(tags=("team-b",)), run_as=("a",))
+
+
+def fields(name="grab", **more):
+    return {"name": name, "script": "true\n", "tags": ["team-a"], "user": "a"} | more
+
+
+@pytest.fixture
+async def jobs(office):
+    for caller in (TEAM_A, TEAM_B):
+        await office.add_user(caller.name.removeprefix("user:"), "viewer", grants=caller.grants)
+    return office.services.jobs
+
+
+def saved(office, name="grab"):
+    return office.replica.state.job_named(name)
+
+
+async def put_secret(office, **more):
+    await office.services.secrets.put(ADMIN, "DB", {"value": "only-for-b"} | more)
+
+
+# Secrets
+
+
+async def test_adding_a_tag_does_not_bring_back_a_secret(office, jobs):
+    await put_secret(office)
+    await jobs.create(TEAM_A, fields(secrets=["DB"]))
+    await jobs.patch(TEAM_A, "grab", {"tags": BOTH})
+    await jobs.patch(TEAM_A, "grab", {"tags": ["team-a"]})
+    await put_secret(office, tags=["team-b"])
+    wanted = fields(secrets=["DB"], tags=BOTH)
+    for attempt in (
+        jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
+        jobs.replace(TEAM_A, "grab", wanted),
+        jobs.restore(TEAM_A, "grab", 2),
+        office.services.trials.start(TEAM_A, wanted),
+    ):
+        with pytest.raises(Invalid, match="the secret DB is no longer available to this job"):
+            await attempt
+    (checked,) = (await jobs.checks.changes(TEAM_A, JobChanges(save=(wanted,)))).items
+    assert "no longer available" in checked.error
+    await jobs.patch(TEAM_A, "grab", {"secrets": []})
+
+
+async def test_tag_added_before_the_secret_was_restricted_does_not_count(office, jobs):
+    await put_secret(office)
+    await jobs.create(TEAM_A, fields(secrets=["DB"], tags=BOTH))
+    await put_secret(office, tags=["team-b"])
+    assert saved(office).trusted_tags == ("team-a",)
+    with pytest.raises(Invalid, match="no longer available"):
+        await office.services.trials.start(TEAM_A, fields(secrets=["DB"], tags=BOTH))
+
+
+async def test_job_that_an_admin_shared_keeps_its_secret_when_either_team_edits(office, jobs):
+    await put_secret(office, tags=["team-b"])
+    await jobs.create(ADMIN, fields(secrets=["DB"], tags=BOTH))
+    await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
+    assert saved(office).rights == JobRights()
+
+
+async def test_foreign_tag_counts_once_its_team_saves_the_job(office, jobs):
+    await jobs.create(TEAM_A, fields(tags=BOTH))
+    await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
+    assert saved(office).rights.foreign_tags == ("team-b",)
+    await jobs.patch(TEAM_B, "grab", {"user": "b"})
+    assert saved(office).rights == JobRights()
+
+
+async def test_foreign_tag_inherits_no_secret_parameter(office, jobs):
+    parameters = [{"name": "PIN", "kind": "secret"}]
+    await office.job("exp", tags=["team-b"], parameters=parameters)
+    await jobs.create(READER_OF_B, fields(tags=BOTH, after=[{"job": "exp"}], parameters=parameters))
+    run = await office.run("exp", parameters={"PIN": "1234"})
+    await office.launch(run["id"])
+    await office.finish(run["id"])
+    (step,) = office.replica.state.runs_of_job(saved(office).id)
+    assert (step.secrets, step.inherited.withheld) == ((), ("PIN",))
+
+
+# Dependencies
+
+
+@pytest.fixture
+async def workflow(jobs):
+    await jobs.create(TEAM_A, fields("exp"))
+    await jobs.create(TEAM_A, fields(after=[{"job": "exp"}]))
+
+
+async def starts_downstream(office, upstream="exp"):
+    run_id = await office.ran(upstream)
+    steps = office.replica.state.runs_of_job(saved(office).id)
+    for step in steps:
+        await office.services.runs.kill(ADMIN, step.id)
+    return [step.upstream for step in steps] == [run_id]
+
+
+@pytest.mark.usefixtures("workflow")
+async def test_moving_the_upstream_job_suspends_the_dependency(office, jobs):
+    assert await starts_downstream(office)
+    await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
+    assert not await starts_downstream(office)
+    (warning,) = await jobs.checks.warnings(TEAM_A, "grab")
+    assert "no longer starts this job" in warning
+    assert "exp" not in warning
+    await jobs.patch(TEAM_B, "exp", {"name": "export"})
+    await jobs.patch(ADMIN, "grab", {"description": "an unrelated change"})
+    assert not await starts_downstream(office, "export")
+    (warning,) = await jobs.checks.warnings(ADMIN, "grab")
+    assert "The dependency on 'export' is suspended" in warning
+    with pytest.raises(Invalid, match="cycle"):
+        await jobs.patch(ADMIN, "export", {"after": [{"job": "grab"}]})
+    await jobs.delete(TEAM_B, "export")
+    await jobs.patch(TEAM_A, "grab", {"description": ""})
+    assert (saved(office).spec.after, saved(office).rights) == ((), JobRights())
+
+
+@pytest.mark.usefixtures("workflow")
+@pytest.mark.parametrize("tag", ["nightly", "team-b"])
+async def test_common_tag_does_not_keep_a_dependency(office, jobs, tag):
+    await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", tag]})
+    await jobs.patch(ADMIN, "exp", {"tags": ["team-b", "nightly"]})
+    assert not await starts_downstream(office)
+
+
+@pytest.mark.usefixtures("workflow")
+@pytest.mark.parametrize("order", [("exp", "grab"), ("grab", "exp")])
+async def test_moving_both_jobs_keeps_the_dependency(office, jobs, order):
+    for name in order:
+        await jobs.patch(ADMIN, name, {"tags": ["team-b"]}, if_match=1)
+    assert await starts_downstream(office)
+
+
+@pytest.mark.usefixtures("workflow")
+async def test_admin_authorizes_a_dependency_across_teams(office, jobs):
+    await jobs.patch(ADMIN, "exp", {"tags": ["team-b", "nightly"], "user": "b"})
+    await jobs.patch(ADMIN, "grab", {"after": []})
+    await jobs.patch(ADMIN, "grab", {"after": [{"job": "exp"}]})
+    await jobs.patch(TEAM_B, "exp", {"tags": ["team-b", "hourly"]})
+    await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", "hourly"]})
+    assert await starts_downstream(office)
+    await office.add_user("cy", "viewer", grants=operator("team-c").grants)
+    with pytest.raises(Invalid, match="cannot share this job with another team"):
+        await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", "team-c"]})
+    await jobs.patch(ADMIN, "exp", {"tags": ["team-c"]})
+    assert not await starts_downstream(office)
+
+
+async def test_other_team_cannot_block_a_deletion_or_inherit_the_name(office, jobs):
+    upstream = fields("exp", tags=["team-b"], user="b")
+    await jobs.create(TEAM_B, upstream)
+    await jobs.create(READER_OF_B, fields(after=[{"job": "exp"}]))
+    await jobs.create(TEAM_B, upstream | {"name": "own", "after": [{"job": "exp"}]})
+    with pytest.raises(Conflict, match=r"^own depends on 'exp'"):
+        await jobs.delete(TEAM_B, "exp")
+    await jobs.delete(TEAM_B, "own")
+    with pytest.raises(Conflict, match="grab depends on 'exp'"):
+        await jobs.delete(ADMIN, "exp")
+    await jobs.delete(TEAM_B, "exp")
+    await jobs.create(TEAM_B, upstream)
+    assert not await starts_downstream(office)
+
+
+async def test_join_does_not_start_without_its_deleted_upstream_job(office, jobs):
+    await jobs.create(TEAM_B, fields("check", tags=["team-b"], user="b"))
+    await jobs.create(TEAM_A, fields("exp"))
+    await jobs.create(ADMIN, fields(after=[{"job": "exp"}, {"job": "check"}], after_mode="all"))
+    await jobs.delete(TEAM_B, "check")
+    assert not await starts_downstream(office)
+
+
+@pytest.mark.usefixtures("workflow")
+async def test_dependencies_follow_the_old_rule_below_level_4(office, jobs):
+    office.replica.state.level = 3
+    await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
+    await jobs.patch(operator("team-a"), "grab", {"tags": ["team-a", "nightly"]})
+    assert saved(office).rights == JobRights()
+    assert await starts_downstream(office)
+    with pytest.raises(Conflict, match="a job that you cannot access depends on 'exp'"):
+        await jobs.delete(TEAM_B, "exp")
+
+
+# Unix users
+
+
+@pytest.fixture
+def daemon_users(office):
+    idle = dict.fromkeys((it.name for it in msgspec.structs.fields(Vitals) if it.required), 0)
+    office.node_reports = [
+        NodeReport(
+            vitals=Vitals(**idle | {"name": name, "daemon_user": user}),
+            age_seconds=0,
+            clock_offset_ms=0,
+        )
+        for name, user in (("n1", "root"), ("n2", "croncord"))
+    ]
+
+
+@pytest.mark.usefixtures("daemon_users")
+@pytest.mark.parametrize("user", ["", "root", "croncord"])
+@pytest.mark.parametrize("more", [(), (Grant(),)])
+async def test_daemon_user_and_root_require_a_grant_that_names_them(office, jobs, user, more):
+    for attempt in (jobs.create, office.services.trials.start):
+        with pytest.raises(Forbidden) as refused:
+            await attempt(operator("team-a", *more), fields(user=user))
+        assert "run_as" in refused.value.hint
+    (error,) = (await jobs.validate(operator("team-a", *more), fields(user=user)))["errors"]
+    assert error["field"] == "user"
+    await jobs.create(operator("team-a", run_as=(user or "*",)), fields(user=user))
+    await jobs.create(OPERATOR, fields("unrestricted", user=user))
+    assert saved(office).rights == saved(office, "unrestricted").rights == JobRights()
+
+
+@pytest.mark.usefixtures("daemon_users")
+async def test_nodes_check_a_user_that_the_grant_does_not_name(office, jobs):
+    wanted = fields(user="croncord", target={"nodes": ["n1"]})
+    await jobs.create(operator("team-a"), wanted)
+    trial = await office.services.trials.start(operator("team-a"), wanted)
+    assert saved(office).rights.needs_own_user
+    assert office.replica.state.job_version(trial["job_id"], 1).rights.needs_own_user
+
+
+async def test_operator_sets_no_code_variable_for_a_user_that_the_grant_does_not_name(jobs):
+    await jobs.create(ADMIN, fields(user="croncord"))
+    with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
+        await jobs.run(operator("team-a"), "grab", environment={"BASH_ENV": "$(id)"})
+
+
+# Reserved nodes
+
+
+def reserve(office, *tags):
+    nodes = office.replica.state.nodes
+    nodes["n2"] = msgspec.structs.replace(nodes["n2"], only_for=tags)
+
+
+async def test_another_team_s_tag_does_not_open_its_reserved_nodes(office, jobs):
+    reserve(office, "team-b")
+    await jobs.create(TEAM_A, fields())
+    as_other_user = operator("team-a", *TEAM_B.grants, run_as=("a",))
+    for attempt in (
+        jobs.create(TEAM_A, fields("new", tags=BOTH)),
+        jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
+        jobs.patch(as_other_user, "grab", {"tags": BOTH}),
+        office.services.trials.start(TEAM_A, fields(tags=BOTH)),
+    ):
+        with pytest.raises(Invalid, match="nodes are reserved for the tag 'team-b'"):
+            await attempt
+    assert not (await jobs.validate(TEAM_A, fields("new", tags=BOTH)))["valid"]
+    reserve(office, *BOTH)
+    await jobs.patch(TEAM_A, "grab", {"tags": BOTH})
+
+
+async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(office, jobs):
+    reserve(office, "team-b")
+    await jobs.create(ADMIN, fields(tags=BOTH))
+    with pytest.raises(Invalid, match="reserved"):
+        await jobs.patch(TEAM_A, "grab", {"script": "id\n"})
+    with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
+        await jobs.run(TEAM_A, "grab", environment={"BASH_ENV": "$(id)"})
+    await jobs.run(TEAM_A, "grab")
+
+
+async def test_join_token_reserves_a_tag_before_its_first_node_joins(office, jobs):
+    now = office.clock.now()
+    office.replica.state.join_tokens["t"] = JoinToken(
+        id="t", key="k", only_for=("team-b",), created_at=now, expires_at=now + timedelta(days=1)
+    )
+    with pytest.raises(Invalid, match="reserved"):
+        await jobs.create(TEAM_A, fields(tags=BOTH))
