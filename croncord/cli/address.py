@@ -132,9 +132,14 @@ async def list_addresses(client: Client, args: argparse.Namespace) -> None:
         Column("CREATED", lambda it: words.relative(it["created_at"], now)),
         Column("CREATED BY", lambda it: words.cell(it["created_by"])),
         Column("LAST USED", lambda it: words.relative(it["used_at"], now).replace("-", "never")),
-        Column("PROBLEM", lambda it: words.cell(it["problem"])),
+        Column("PROBLEM", lambda it: words.cell(it["problem"] or _throttling(it, now))),
     ]
     say_table(columns, found["items"], "The job has no webhooks or ping URLs.")
+
+
+def _throttling(address: dict[str, Any], now: datetime) -> str:
+    at = address.get("throttled_at")
+    return f"rate limit exceeded {words.relative(at, now)}" if at else ""
 
 
 def _type(address: dict[str, Any]) -> str:

@@ -7,6 +7,7 @@ from typing import Any, get_args
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
+from croncord.cli.created_credentials import remove_creator
 from croncord.cli.output import Column, note, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.cli.reach import add_reach_options, reach_fields, reach_words
@@ -42,7 +43,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--expires",
         type=duration,
         metavar="DURATION",
-        help="lifetime of the token; default: never expires",
+        help="lifetime of the token; default: unlimited, or the nodes' token_max_age_days",
     )
     add_verb(
         verbs, "list", connected(list_tokens), "list API tokens", example="croncord token list"
@@ -107,6 +108,7 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
         Column("CREATED", lambda t: words.relative(t["created_at"], now)),
         Column("CREATED BY", lambda t: words.cell(t["created_by"])),
         Column("EXPIRES", lambda t: words.relative(t.get("expires_at"), now).replace("-", "never")),
+        Column("LAST USED", lambda t: t.get("last_used_on") or "-"),
     ]
     say_table(columns, tokens, "There are no tokens.")
 
@@ -114,7 +116,7 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
 async def revoke_token(client: Client, args: argparse.Namespace) -> None:
     """Revoke a token by its id or its name."""
     token = await _find(client, args.token_ref)
-    await client.delete(path_of("tokens", token["id"]))
+    await remove_creator(client, path_of("tokens", token["id"]), f"token:{token['name']}")
     say(f"Revoked {words.cell(token['name'])}.")
 
 

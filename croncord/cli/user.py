@@ -9,7 +9,8 @@ from typing import Any
 from croncord.cli import words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.created_credentials import remove_creator
+from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.cli.reach import add_reach_options, job_role, reach_fields, reach_words, run_limits
 from croncord.cli.wire import path_of
@@ -170,8 +171,5 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
     """Remove a person."""
-    await client.delete(path_of("users", args.name))
+    await remove_creator(client, path_of("users", args.name), f"user:{args.name}")
     say(f"Removed {words.cell(args.name)}.")
-    tokens = await client.items(path_of("tokens"))
-    if made := [token["name"] for token in tokens if token["created_by"] == f"user:{args.name}"]:
-        note(f"API tokens created by this user remain valid: {words.cell(', '.join(made))}.")

@@ -1,13 +1,16 @@
 """`/api/v1/tokens`, `/api/v1/users`, `/api/v1/sessions`, `/api/v1/me`, `/api/v1/setup-link`."""
 
 from datetime import timedelta
+from typing import Annotated
 
+import msgspec
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
 from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.service.access import LINK_SECONDS, PasswordChange
+from croncord.service.created_credentials import CreatedCredentials
 from croncord.service.people import NewToken, NewUser, UserChange
 from croncord.web import auth
 from croncord.web.api.answers import (
@@ -30,6 +33,13 @@ class PageQuery(Value, frozen=True, kw_only=True):
 
     limit: int = 100
     cursor: str = ""
+
+
+class CreatorQuery(Value, frozen=True, kw_only=True):
+    """Whose credentials to list."""
+
+    created_by: Annotated[str, msgspec.Meta(pattern="^((user|token):.|$)")] = ""
+    """`user:NAME` or `token:NAME`; the caller if omitted."""
 
 
 async def me(call: Call[NoQuery]) -> web.Response:
@@ -61,6 +71,12 @@ async def revoke_token(call: Call[NoQuery]) -> web.Response:
     """DELETE /tokens/{id}."""
     await call.services.people.revoke_token(call.caller, call.part("id"))
     return no_content()
+
+
+async def list_created(call: Call[CreatorQuery]) -> web.Response:
+    """GET /credentials."""
+    created = call.services.created_credentials
+    return json_answer(await created.of(call.caller, call.query.created_by or call.caller.name))
 
 
 async def list_users(call: Call[PageQuery]) -> web.Response:
@@ -170,6 +186,16 @@ ENDPOINTS = (
         summary="Revoke an API token",
         role="admin",
         status=204,
+    ),
+    Endpoint(
+        method="GET",
+        path="/api/v1/credentials",
+        handler=list_created,
+        summary="List the working API tokens, webhooks and ping URLs that a user or token "
+        "created, also after its removal",
+        role="admin",
+        query=CreatorQuery,
+        answer=CreatedCredentials,
     ),
     Endpoint(
         method="GET",

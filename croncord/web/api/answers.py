@@ -252,7 +252,11 @@ class Alive(View, frozen=True, kw_only=True):
 
 
 class TokenAnswer(View, frozen=True, kw_only=True):
-    """An API token. The secret (`token`) is returned only when the token is created or rotated."""
+    """An API token. The secret (`token`) is returned only when the token is created or rotated.
+
+    `expires_at` includes the node's maximum token age. `last_used_on` is a day in UTC (YYYY-MM-DD), or
+    null if no use was recorded.
+    """
 
     id: str
     name: str
@@ -265,6 +269,8 @@ class TokenAnswer(View, frozen=True, kw_only=True):
     created_by: str
     expires_at: Time | None
     rotated_at: Time | None
+    last_used_on: str | None
+    """The last day (UTC) on which the token was used, as YYYY-MM-DD."""
     token: str | msgspec.UnsetType = msgspec.UNSET
 
 

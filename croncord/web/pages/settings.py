@@ -2,12 +2,15 @@
 
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import timedelta
+from itertools import accumulate
 from typing import Any, Final, get_args
 from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.created_credentials import leftovers
 from croncord.domain.credentials import Role, Scope
+from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.service import Caller
 from croncord.service.throttle import Throttled
@@ -29,6 +32,8 @@ _LASTS: Final = (
     ("90", "90 days"),
     ("365", "1 year"),
 )
+_NAMES_CHARACTERS_MAX: Final = 800
+"""Of each list in a note, once it is quoted: the note travels in a cookie."""
 _KEPT: Final = ("name", "role", "grants", "tags", "expires", "limits", "scope")
 Post = Mapping[str, Any]
 Change = Callable[[Caller, Post], Awaitable[str]]
@@ -102,7 +107,7 @@ class SettingsPages:
             "has_password": people.has_password(caller),
             "roles": get_args(Role),
             "scopes": get_args(Scope),
-            "lasts": _LASTS,
+            "lasts": _lifetimes(services.policy.token_max_age_days),
             "users": (await people.users(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
             "tokens": (await people.tokens(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
             "secrets": await services.secrets.list(caller) if caller.may_some_job("edit") else [],
@@ -157,8 +162,14 @@ class SettingsPages:
 
     async def remove_user(self, caller: Caller, post: Post) -> str:
         """Remove a user."""
+        left = await self._leftovers(caller, f"user:{post['name']}")
         await self._services.people.remove_user(caller, str(post["name"]))
-        return f"User {post['name']} removed and signed out."
+        return f"User {post['name']} removed and signed out.{left}"
+
+    async def _leftovers(self, caller: Caller, creator: str) -> str:
+        created = write_fields(await self._services.created_credentials.of(caller, creator))
+        groups = leftovers(created, creator)
+        return "".join(f" {heading}: {_first_names(names)}." for heading, names in groups)
 
     async def sign_out_user(self, caller: Caller, post: Post) -> str:
         """End a user's sessions."""
@@ -234,8 +245,10 @@ class SettingsPages:
 
     async def revoke_token(self, caller: Caller, post: Post) -> str:
         """Revoke a token."""
+        token = self._services.replica.state.tokens.get(str(post["id"]))
+        left = await self._leftovers(caller, f"token:{token.name}") if token else ""
         await self._services.people.revoke_token(caller, str(post["id"]))
-        return "Token revoked."
+        return f"Token revoked.{left}"
 
     # Secrets and limits
 
@@ -270,6 +283,21 @@ class SettingsPages:
             limits[label.strip()] = int(count)
         await self._services.cluster.set_label_limits(caller, limits)
         return "Limits saved."
+
+
+def _lifetimes(max_age_days: int) -> tuple[tuple[str, str], ...]:
+    """Return the choices for a new token's lifetime."""
+    if not max_age_days:
+        return _LASTS
+    shorter = (it for it in _LASTS if it[0] and int(it[0]) < max_age_days)
+    return (("", f"{max_age_days} days after creation or rotation (maximum)"), *shorter)
+
+
+def _first_names(names: list[str]) -> str:
+    lengths = accumulate(len(quote(f"{name}, ")) for name in names)
+    shown = [name for name, end in zip(names, lengths, strict=True) if end <= _NAMES_CHARACTERS_MAX]
+    more = [f"{len(names) - len(shown)} not shown"] if shown != names else []
+    return ", ".join(shown + more)
 
 
 def _password_change(post: Post) -> dict[str, str]:

@@ -27,6 +27,7 @@ async def show_sign_in(
         "next": local_path(typed.get("next") or request.query.get("next", "")),
         "link": typed.get("link") or ("" if carried else request.query.get("token", "")),
         "carried": carried,
+        "password_sign_in": frame.services.policy.password_sign_in,
         "provider": frame.services.provider_sign_in.name,
     }
     status = error.status if error else web.HTTPUnauthorized.status_code if carried else 200
