@@ -14,6 +14,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.cluster_clock import ClusterClock
+from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
 from croncord.domain.run import milliseconds
 from croncord.errors import (
@@ -61,8 +62,11 @@ _OFFSET_MAX = 1 << 48
 _log = logging.getLogger(__name__)
 _decode_order = msgspec.msgpack.Decoder(SearchOrder).decode
 _decode_freeze = msgspec.msgpack.Decoder(FreezeOrder).decode
+_decode_anchors = msgspec.msgpack.Decoder(list[Anchor]).decode
 _decode_keys = msgspec.msgpack.Decoder(list[LogKey]).decode
 _decode_vitals = msgspec.msgpack.Decoder(Vitals).decode
+
+VerifyAudit = Callable[[Sequence[Anchor]], Awaitable[ChainReport]]
 
 
 def peer_routes(
@@ -75,6 +79,7 @@ def peer_routes(
     freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
     ledger: LedgerPages | None = None,
     audit: AuditPages | None = None,
+    verify_audit: VerifyAudit | None = None,
     wants_certificate: bool = False,
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerDoor | None = None,
@@ -95,6 +100,7 @@ def peer_routes(
         freeze=freeze,
         ledger=ledger,
         audit=audit,
+        verify_audit=verify_audit,
         wants_certificate=wants_certificate,
         status=status,
         workers=workers,
@@ -112,6 +118,7 @@ def peer_routes(
         web.get(f"{PREFIX}/ledger/rows", calls.ledger_rows),
         web.get(f"{PREFIX}/audit/days", calls.audit_days),
         web.get(f"{PREFIX}/audit/entries", calls.audit_entries),
+        web.post(f"{PREFIX}/audit/verify", calls.verify_audit),
         web.get(log, calls.log, allow_head=False),
         web.get(f"{log}/status", calls.status),
         web.get(f"{log}/check", calls.check),
@@ -135,6 +142,7 @@ class _Calls:
         freeze: Callable[[FreezeOrder], Awaitable[None]] | None,
         ledger: LedgerPages | None,
         audit: AuditPages | None,
+        verify_audit: VerifyAudit | None,
         wants_certificate: bool,
         status: Callable[[], PeerStatus],
         workers: WorkerDoor | None,
@@ -142,6 +150,7 @@ class _Calls:
         self._workers = workers
         self._status_of_node = status
         self._audit = audit
+        self._verify_audit = verify_audit
         self._wants_certificate = wants_certificate
         self._hand_over = hand_over
         self._freeze = freeze
@@ -243,6 +252,16 @@ class _Calls:
             raise NotFound("this node stores no audit log")
         day, after = request.query.get("day", ""), request.query.get("after", "")
         return _answer(await self._audit.entries_of(day, after))
+
+    async def verify_audit(self, request: web.Request) -> web.StreamResponse:
+        body = await self._signed_body(request)
+        if self._verify_audit is None:
+            raise NotFound("this node stores no audit log")
+        try:
+            anchors = _decode_anchors(body)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise Malformed(f"invalid verification request: {error}") from error
+        return _answer(await self._verify_audit(anchors))
 
     async def status(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
