@@ -422,6 +422,7 @@ class Daemon(BackgroundParts):
                 freeze=freezer.freeze,
                 ledger=self._ledger,
                 audit=self._audit,
+                verify_audit=self._services.audit_verifier.verify_for_peer,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerDoor(self._workers),
