@@ -39,7 +39,7 @@ class OrderSecrets:
         secrets = tuple(
             replace(it, sealed=self._to_worker(it.name, it.sealed), key_id=self._session.key_id)
             for it in orders.secrets
-            if any(it.name in job.spec.secrets and it.is_for(job.spec.tags) for _, job in own)
+            if any(it.name in job.spec.secrets and it.is_for(job.trusted_tags) for _, job in own)
         )
         readers: dict[str, list[Job]] = {}
         for run, job in own:
@@ -75,7 +75,7 @@ class OrderSecrets:
         """Return the result of an earlier run, with its outputs if these jobs follow it directly."""
         messages = Messages()
         if readers:
-            tags = [job.spec.tags for job in readers]
+            tags = [job.trusted_tags for job in readers]
             sealed = {name: self._output(run, name, tags) for name in run.messages.sealed_outputs}
             messages = replace(run.messages, sealed_outputs=sealed, notices=(), metrics={})
         run = self._run(run, is_own=False)

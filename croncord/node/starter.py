@@ -98,7 +98,7 @@ class Starter:
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
             raise NotStarted("the job definition no longer exists")
-        job = self._with_trusted_tags(job)
+        job = _with_trusted_tags(job)
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
             detail = (
                 "the node accepted the run but did not start it by the latest allowed start time "
@@ -112,19 +112,6 @@ class Starter:
             return await self._start_with(key, job, inputs)
         finally:
             inputs.discard()
-
-    def _with_trusted_tags(self, job: Job) -> Job:
-        """Return the job without the tags that give it no access. Raises NotStarted."""
-        if not job.rights.foreign_tags:
-            return job
-        node = self._replica.state.nodes.get(self._name)
-        if node is not None and node.only_for and set(node.only_for).isdisjoint(job.trusted_tags):
-            raise NotStarted(
-                "this node is reserved for a tag that was added to the job by a user without a "
-                "grant for it. Remove the tag, or ask an operator of that tag to save the job."
-            )
-        spec = msgspec.structs.replace(job.spec, tags=job.trusted_tags)
-        return msgspec.structs.replace(job, spec=spec)
 
     async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
         run = self._current(key)
@@ -202,6 +189,12 @@ class Starter:
 
     def _ended(self, key: LogKey, state: RunState, reason: Reason, detail: str) -> RunResult:
         return unstarted(key, state, reason, self._leader_now(), detail)
+
+
+def _with_trusted_tags(job: Job) -> Job:
+    """Return the job without the tags that give it no secrets."""
+    spec = msgspec.structs.replace(job.spec, tags=job.trusted_tags)
+    return msgspec.structs.replace(job, spec=spec)
 
 
 def _lateness_seconds(run: Run, early_seconds: float) -> float:

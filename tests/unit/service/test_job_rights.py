@@ -7,6 +7,7 @@ import pytest
 from sample_services import ADMIN, OPERATOR
 
 from croncord.domain.credentials import Grant
+from croncord.domain.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
@@ -284,6 +285,12 @@ async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(of
     with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
         await jobs.run(TEAM_A, "grab", environment={"BASH_ENV": "$(id)"})
     await jobs.run(TEAM_A, "grab")
+
+
+async def test_tag_added_before_a_node_was_reserved_does_not_open_it(office, jobs):
+    await jobs.create(TEAM_A, fields(tags=BOTH))
+    reserve(office, "team-b")
+    assert not may_run(saved(office), office.replica.state.nodes["n2"])
 
 
 async def test_join_token_reserves_a_tag_before_its_first_node_joins(office, jobs):
