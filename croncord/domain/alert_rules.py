@@ -4,7 +4,7 @@
 `croncord.domain.notify_rules.judge` is the rule below that feature level.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -83,6 +83,23 @@ def with_alert(
     )
 
 
+def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[JobKind]) -> Watch:
+    """Merge the alerts for removed nodes into the job's own, which a success on any node ends."""
+    gone = sorted(scope for scope in watch.trouble if scope and scope not in nodes)
+    if not gone:
+        return watch
+    for scope in gone:
+        due = watch.trouble_due.get(scope)
+        watch = with_alert(watch, "", watch.trouble[scope], due=due, wanted=wanted)
+    kept = watch.trouble.keys() - gone
+    return msgspec.structs.replace(
+        watch,
+        trouble={scope: it for scope, it in watch.trouble.items() if scope in kept},
+        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope in kept},
+        skipping=tuple(scope for scope in watch.skipping if scope in kept),
+    )
+
+
 def is_outdated(run: Run, others: Iterable[Run]) -> bool:
     """Whether the run is a backfill, or was created after a run for a later due time had ended."""
     source = source_of(run)
@@ -101,7 +118,7 @@ def _is_dropped(run: Run) -> bool:
     """Whether CronCord gave the run up, for a cause that has no alert of its own."""
     if run.state is RunState.KILLED:
         return run.reason is Reason.REPLACED
-    return run.reason not in USER_DECISIONS and run.reason is not Reason.DEPENDENCY_FAILED
+    return run.reason not in {*USER_DECISIONS, Reason.DEPENDENCY_FAILED, Reason.NODE_LEFT}
 
 
 def alerts_once(gates: Gates, reason: str | None) -> bool:

@@ -80,6 +80,11 @@ def voters_in(cluster: Mapping[str, Any]) -> list[Node]:
     return [node for node in cluster["nodes"] if node["role"] not in {"observer", "worker"}]
 
 
+def is_expected(node: Node) -> bool:
+    """Whether a node counts for health. An ephemeral worker may be joining, drained or down."""
+    return node["state"] == "up" or not node.get("ephemeral_seconds")
+
+
 def spare_now(cluster: Mapping[str, Any]) -> int:
     """Return how many voters may still fail, besides those that do not count now."""
     absent = sum(1 for node in voters_in(cluster) if node["state"] in {"down", "joining"})
@@ -90,7 +95,7 @@ def spare_now(cluster: Mapping[str, Any]) -> int:
 
 
 def _summary(cluster: Mapping[str, Any], checks: Sequence[HealthCheck]) -> tuple[str, str]:
-    nodes = cluster["nodes"]
+    nodes = [node for node in cluster["nodes"] if is_expected(node)]
     down = [str(node["name"]) for node in nodes if node["state"] == "down"]
     up = f"{len(nodes) - len(down)} of {_count(len(nodes), 'node')} up"
     if not has_leader(cluster):
@@ -148,7 +153,7 @@ def _count(number: int, noun: str) -> str:
 
 
 def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
-    nodes: Sequence[Node] = cluster["nodes"]
+    nodes = [node for node in cluster["nodes"] if is_expected(node)]
     present = [node for node in nodes if node["state"] != "down"]
     yield _quorum(cluster)
     yield _spare(cluster)

@@ -12,10 +12,11 @@ from typing import Final, Self
 
 import msgspec
 
+from croncord.domain.eligibility import may_run
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import Node, Target, Value
-from croncord.domain.outcome import describe_runs, slots_overlap, worst_state
-from croncord.domain.policy import matches, overlap_scope
+from croncord.domain.model import Job, Node, Value
+from croncord.domain.outcome import counted_runs, describe_runs, slots_overlap, worst_state
+from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 
 TROUBLES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
@@ -31,6 +32,7 @@ _ON_PURPOSE: Final = frozenset(
         Reason.RESTORED,
         Reason.CLOCK_SET_BACK,
         Reason.DEPENDENCY_FAILED,
+        Reason.NODE_LEFT,
     }
 )
 """Reasons for a skip that say nothing about the health of the skipped job."""
@@ -53,6 +55,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     fence: int
     finished_at: datetime | None
     exit_code: int | None
+    node_left: bool = False
 
     @classmethod
     def of(cls, run: Run) -> Self:
@@ -71,6 +74,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
             fence=run.fence,
             finished_at=run.finished_at,
             exit_code=run.exit_code,
+            node_left=run.node_left,
         )
 
     @property
@@ -133,18 +137,19 @@ class JobResult(Value, frozen=True, kw_only=True):
         entries = (*self.current, *self.conclusive.values())
         return bool(self.dropped) or any(it.state in TROUBLES for it in entries)
 
-    def failures(self, target: Target, nodes: Mapping[str, Node]) -> list[RunEntry]:
+    def failures(self, job: Job, nodes: Mapping[str, Node]) -> list[RunEntry]:
         """Return the runs in `TROUBLES` that no success on their node has followed."""
         found = {it.id: it for it in self.current if it.state in TROUBLES}
         found |= {it.id: it for it in self.conclusive.values() if it.state in TROUBLES}
-        scopes = ((overlap_scope(target, it.target), it) for it in found.values())
-        return [it for scope, it in scopes if is_current_scope(scope, target, nodes)]
+        scopes = ((overlap_scope(job.spec.target, it.target), it) for it in found.values())
+        return [it for scope, it in scopes if is_current_scope(scope, job, nodes)]
 
 
 def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
     """Return the newest of the runs with the worst state."""
     if len(entries) < 2:
         return next(iter(entries), None)
+    entries = counted_runs(entries)
     state = worst_state(it.state for it in entries)
     return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
 
@@ -156,13 +161,12 @@ def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
     return any(nodes[path] < it.shard_count for path, it in steps)
 
 
-def is_current_scope(scope: str, target: Target, nodes: Mapping[str, Node]) -> bool:
+def is_current_scope(scope: str, job: Job, nodes: Mapping[str, Node]) -> bool:
     """Whether the job can still succeed there: not on a node that left or no longer matches."""
     if not scope:
         return True
-    return (
-        overlap_scope(target, scope) == scope and scope in nodes and matches(target, nodes[scope])
-    )
+    is_per_node = overlap_scope(job.spec.target, scope) == scope
+    return is_per_node and scope in nodes and may_run(job, nodes[scope])
 
 
 def was_never_due(run: Run) -> bool:
@@ -170,16 +174,16 @@ def was_never_due(run: Run) -> bool:
     return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
 
 
-def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, Node]) -> JobResult:
+def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -> JobResult:
     """Return the result after a run has finished, or after its record was corrected."""
-    if was_never_due(run):
+    if was_never_due(run) or (run.node_left and run.shard_count == 1):
         return result
-    entry, scope = RunEntry.of(run), overlap_scope(target, run.target)
+    entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
     conclusive, dropped = result.conclusive, result.dropped
     latest = _with_latest(result.latest, entry, f"{entry.flow} {run.slot}")
     if len(latest) == 1:  # once per due time, not once per node
         conclusive, dropped = (
-            {key: it for key, it in entries.items() if is_current_scope(key, target, nodes)}
+            {key: it for key, it in entries.items() if is_current_scope(key, job, nodes)}
             for entries in (conclusive, dropped)
         )
     if run.state is RunState.SUCCEEDED or run.state in TROUBLES:
@@ -195,7 +199,8 @@ def with_run(result: JobResult, run: Run, target: Target, nodes: Mapping[str, No
         if _is_dropped(run):
             dropped = dropped | {scope: entry}
     result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
-    if conclusive.get(scope) is entry and _completes_success(result, entry, target, nodes):
+    is_counted = conclusive.get(scope) is entry or (entry.node_left and entry in latest.values())
+    if is_counted and _completes_success(result, entry, job, nodes):
         ended = run.finished_at or run.decided_at
         return msgspec.structs.replace(
             result, succeeded_at=max(ended, result.succeeded_at or ended)
@@ -238,12 +243,17 @@ def _with_newer(
 
 
 def _completes_success(
-    result: JobResult, entry: RunEntry, target: Target, nodes: Mapping[str, Node]
+    result: JobResult, entry: RunEntry, job: Job, nodes: Mapping[str, Node]
 ) -> bool:
-    if entry.state is not RunState.SUCCEEDED:
+    if entry.state is not RunState.SUCCEEDED and not entry.node_left:
         return False
     done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
-    return done >= entry.shard_count and not result.failures(target, nodes)
+    left = {
+        it.target
+        for it in result.latest.values()
+        if it.node_left and it.nominal_time == entry.nominal_time
+    }
+    return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, nodes)
 
 
 def without_run(result: JobResult, run_id: str) -> JobResult:
@@ -259,9 +269,9 @@ def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry
     return {key: it for key, it in entries.items() if it.id != run_id}
 
 
-def result_of_runs(runs: Iterable[Run], target: Target, nodes: Mapping[str, Node]) -> JobResult:
+def result_of_runs(runs: Iterable[Run], job: Job, nodes: Mapping[str, Node]) -> JobResult:
     """Return the result of the given finished runs."""
     result = JobResult()
     for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
-        result = with_run(result, run, target, nodes)
+        result = with_run(result, run, job, nodes)
     return result

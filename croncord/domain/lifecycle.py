@@ -157,10 +157,12 @@ class Reason(StrEnum):
     """Before the job's `start_at` or after its `end_at`. Since level 4."""
     PERMISSION_REVOKED = "permission_revoked"
     """The requester of a delayed run could no longer run the job when it was due. Since level 4."""
+    NODE_LEFT = "node_left"
+    """An ephemeral worker left before it started its share of an every-node job. Since level 4."""
 
 
 _SINCE_2 = since(2, "clock_set_back", "refused")
-_SINCE_4 = since(4, "outside_dates", "permission_revoked")
+_SINCE_4 = since(4, "outside_dates", "permission_revoked", "node_left")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
 """A reason as a field of what is agreed."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]

@@ -138,6 +138,18 @@ class NodeRun(Protocol):
     def shard_count(self) -> int:
         """See `Run`."""
 
+    @property
+    def node_left(self) -> bool:
+        """See `Run`."""
+
+
+R = TypeVar("R", bound=NodeRun)
+
+
+def counted_runs(runs: Collection[R]) -> list[R]:
+    """Return the runs without those whose ephemeral worker left, unless there are no others."""
+    return [run for run in runs if not run.node_left] or [*runs]
+
 
 def worst_state(states: Iterable[RunState]) -> RunState:
     """Return the state that stands for several runs: an active one, else the worst."""
@@ -154,9 +166,11 @@ def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
 
 def describe_runs(runs: Collection[NodeRun]) -> str:
     """Describe one or more runs of a job by the worst of them."""
-    states = [run.state for run in runs]
-    if len({run.target for run in runs}) == len(states):
-        return describe_states(states, max(run.shard_count for run in runs))
+    counted = counted_runs(runs)
+    states = [run.state for run in counted]
+    if len({run.target for run in counted}) == len(states):
+        left = len(runs) - len(counted)
+        return describe_states(states, max(run.shard_count for run in runs) - left)
     state = worst_state(states)
     return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
 
@@ -204,7 +218,7 @@ def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
 
 
 def _group(current: Sequence[Run]) -> GroupOutcome:
-    return GroupOutcome(min(reversed(current), key=_severity), tuple(current))
+    return GroupOutcome(min(reversed(counted_runs(current)), key=_severity), tuple(current))
 
 
 def _severity(run: Run) -> tuple[int, bool]:

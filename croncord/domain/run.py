@@ -282,6 +282,11 @@ class Run(Value, frozen=True, kw_only=True):
         return f"{self.inherited.lane}/{self.target}" if self.target else self.inherited.lane
 
     @property
+    def node_left(self) -> bool:
+        """Whether its ephemeral worker left before it started. Outcomes do not count such a run."""
+        return self.reason is Reason.NODE_LEFT
+
+    @property
     def never_started(self) -> bool:
         """Whether it stands for a tick that launched nothing."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
@@ -319,7 +324,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
 
     run: str
     slot: str = ""
-    result: Literal["success", "failure", "skipped"]
+    result: Literal["success", "failure", "skipped", "node_left"]
     generation: int = 0
     decided_at: datetime | None = None
 

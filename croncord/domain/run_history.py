@@ -307,6 +307,9 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.NODE_DOWN: _plain(
             "no matching node was reachable, or the assigned node became unreachable"
         ),
+        Reason.NODE_LEFT: _plain(
+            "its ephemeral worker left before it started; the runs on the other nodes decide the result"
+        ),
         Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
         Reason.START_FAILED: _plain("the script could not be started"),
         Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
@@ -353,6 +356,7 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.NO_TARGET: "target",
         Reason.NO_CAPACITY: "max_runs of the nodes",
         Reason.NODE_DOWN: "node silence",
+        Reason.NODE_LEFT: "ephemeral worker",
         Reason.NODE_RESTARTED: "delivery",
         Reason.DEPENDENCY_FAILED: "after",
         Reason.LIMIT_MEMORY: "limits.memory_bytes",

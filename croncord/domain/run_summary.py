@@ -16,6 +16,7 @@ class RunSummary(TypedDict):
     nominal_time: str
     duration_ms: int | None
     shard_count: int
+    node_left: bool
     slot: str
     order: tuple[datetime, bool, bool, int]
 
@@ -28,6 +29,7 @@ def summary_of(run: Run) -> RunSummary:
         "nominal_time": iso_utc(run.nominal_time),
         "duration_ms": ms_between(run.started_at, run.finished_at),
         "shard_count": run.shard_count,
+        "node_left": run.node_left,
         "slot": run.slot,
         "order": event_order(run),
     }

@@ -74,6 +74,7 @@ def as_admitted(known: Node, reported: Node) -> Node:
     node = msgspec.structs.replace(
         reported,
         joining=False,
+        runs_jobs=reported.runs_jobs or reported.role == "worker",
         only_for=known.only_for,
         ephemeral_seconds=known.ephemeral_seconds if reported.role == "worker" else 0,
         join_token=known.join_token,

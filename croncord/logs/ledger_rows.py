@@ -33,6 +33,7 @@ SKIPPING: Final = (
     Reason.DELETED,
     Reason.DEPENDENCY_FAILED,
     Reason.LOCK_HELD,
+    Reason.NODE_LEFT,
     Reason.OUTSIDE_DATES,
     Reason.OVERLAP,
     Reason.QUEUE_FULL,

@@ -11,6 +11,7 @@ from croncord.domain.outcome import event_order
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 from croncord.errors import ScheduleError
+from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
@@ -97,6 +98,7 @@ class Waiting:
         self._placer = placer
         self._locks = locks
         self._backfills = BackfillTurns(state)
+        self._departures = Departures(state, placer)
         self._silent = silent
         self._lateness = Lateness(now=facts.now, after=timedelta(seconds=limits.late_after_seconds))
         self._started: set[str] = set()
@@ -142,12 +144,22 @@ class Waiting:
         lost = gone or self._facts.silent_seconds[name] > self._limits.lost_after_seconds
         for run in self._state.runs_of_node(name):
             if run.state is RunState.PENDING:
+                if self._ends_with_its_worker(run):
+                    continue
                 if self._is_too_late(run):
                     self._conclude(run, RunState.MISSED, Reason.NODE_DOWN)
                 else:
                     self._place(run)
             elif lost:
                 self._conclude(run, RunState.LOST, Reason.NODE_DOWN)
+
+    def _ends_with_its_worker(self, run: Run) -> bool:
+        """End a pending run for an ephemeral worker that has left; returns whether it did."""
+        is_too_late = bool(run.target) and self._is_too_late(run)
+        end = self._departures.end_of(run, is_too_late=is_too_late)
+        if end is not None:
+            self._conclude(run, *end)
+        return end is not None
 
     def _relieve(self, name: str) -> None:
         """Take from a node that is under pressure what it has not claimed."""
@@ -191,6 +203,8 @@ class Waiting:
         return job is not None and start_window.has_passed(run, job.spec.misfire, self._facts.now)
 
     def _start(self, run: Run) -> None:
+        if self._ends_with_its_worker(run):
+            return
         starts_at = run.due_at - timedelta(seconds=self._limits.horizon_seconds)
         if starts_at > self._facts.now:
             self.wake_at = min(filter(None, (self.wake_at, starts_at)))
@@ -295,7 +309,7 @@ class Waiting:
             return
         if run.reason in _WITHOUT_NODE and self._is_too_late(run):
             # Nobody was there to say so when its window ended; a node that came since is too late.
-            self._conclude(run, RunState.MISSED, run.reason)
+            self._miss(run, job, run.reason)
             return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
         placed = self._placer.place(job, run.id, target=run.target, avoid=avoid)
@@ -315,7 +329,11 @@ class Waiting:
         elif run.trigger is not Trigger.BACKFILL:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
-                self._conclude(run, RunState.MISSED, placed)
+                self._miss(run, job, placed)
+
+    def _miss(self, run: Run, job: Job, reason: Reason) -> None:
+        detail = self._placer.exclusions(job, run.target) if reason is Reason.NO_TARGET else ""
+        self._conclude(run, RunState.MISSED, reason, detail)
 
     def _needs_node_since(self, run: Run) -> datetime:
         """Return the start of the misfire window, which leaves out the time spent in a queue."""

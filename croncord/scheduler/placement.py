@@ -10,9 +10,11 @@ from types import MappingProxyType
 
 import msgspec
 
+from croncord.domain.eligibility import accepts, exclusions
 from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job, Node
 from croncord.domain.policy import choose_node, choose_replicas, matches, spread_loads
+from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import is_worker, members_of
 
@@ -63,7 +65,9 @@ class Placer:
         self._members_of_workers = members_of_workers
         self._loads = {node.name: state.load_of(node.name) for node in self._up}
         self._matching: dict[tuple[object, ...], dict[str, Node]] = {}
-        """By the names and labels of targets, the nodes that they mean."""
+        """The eligible nodes, by a target's names and labels and a job's relevant tags."""
+        self._reserved_tags = {tag for node in state.nodes.values() for tag in node.only_for}
+        self._silent = silent
         self._given: dict[str, list[str]] = {}
         """Per job, the nodes that this plan gave its runs to."""
         self._label_loads = dict.fromkeys(state.label_limits, 0)
@@ -72,13 +76,25 @@ class Placer:
                 self._label_loads[label] += state.load_of(node.name)
 
     def matching(self, job: Job) -> Mapping[str, Node]:
-        """Members that the job's target names, up or not, in name order."""
+        """Return the nodes that are eligible for the job, up or not, in name order."""
         target, nodes = job.spec.target, self._state.nodes
-        key = (target.nodes, *target.labels.items())
+        tags = frozenset(self._reserved_tags.intersection(tags_of(self._state, job)))
+        key = (target.nodes, tags, *target.labels.items())
         if key not in self._matching:
             found = (name for name in sorted(nodes) if matches(target, nodes[name]))
-            self._matching[key] = {name: nodes[name] for name in found}
+            self._matching[key] = {
+                name: nodes[name] for name in found if accepts(nodes[name], tags)
+            }
         return self._matching[key]
+
+    def exclusions(self, job: Job, target: str = "") -> str:
+        """Explain which nodes refuse a job that has no eligible node, or why `target` does."""
+        nodes = (node for node in self._state.nodes.values() if target in ("", node.name))
+        return exclusions(job.spec.target, tags_of(self._state, job), nodes)
+
+    def is_leaving(self, node: Node) -> bool:
+        """Return `croncord.domain.eligibility.is_leaving` as it will be after this plan."""
+        return bool(node.ephemeral_seconds) and (node.draining or node.name in self._silent)
 
     def is_up(self, name: str) -> bool:
         """Whether the node may get new runs."""

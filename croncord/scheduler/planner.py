@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
 from croncord.scheduler.pending_runs import Waiting
@@ -55,7 +56,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     """Decide everything that can be decided now."""
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
-    silent = _silent(facts, limits)
+    silent = _silent(state, facts, limits)
     commands: list[AnyCommand] = list(_mark_nodes(state, facts, silent))
     placer = _placer(state, facts, silent)
     locks = LockQueue(state)
@@ -83,6 +84,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
         wakes.append(due.wake_at)
         failures = due.failures
+    commands += deregistrations(state, facts)
     wake_at = min(at for at in wakes if at is not None)
     return Plan(
         commands=tuple(commands),
@@ -118,7 +120,7 @@ def assign_along(
     is_for_each_node = spec.target.every_node and not asked.node
     if has_company or is_for_each_node or spec.locks or spec.approver != "none":
         return ()
-    placer = _placer(state, facts, _silent(facts, limits))
+    placer = _placer(state, facts, _silent(state, facts, limits))
     placed = placer.place(job, asked.run_id, target=asked.node)
     if not isinstance(placed, Placed):
         return ()
@@ -133,8 +135,11 @@ def assign_along(
     return order, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
 
 
-def _silent(facts: PlannerInput, limits: PlannerTimeouts) -> frozenset[str]:
-    return frozenset(
+def _silent(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> frozenset[str]:
+    """Return the nodes that are down. An ephemeral worker stays down until this leader hears from it."""
+    quiet = (node for name in facts.quiet if (node := state.nodes.get(name)) is not None)
+    still_down = frozenset(node.name for node in quiet if node.ephemeral_seconds and not node.up)
+    return still_down.union(
         name
         for name, seconds in facts.silent_seconds.items()
         if seconds > limits.node_timeout_seconds and name != facts.leader

@@ -14,7 +14,7 @@ import msgspec
 from croncord.calendars import closed_by
 from croncord.domain.gates import GATES, Source, gates_of
 from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.model import Job
+from croncord.domain.model import Job, Node
 from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 from croncord.domain.ticks import due_at, scheduled_values, tick_run_id, undecided_ticks
@@ -35,6 +35,7 @@ from croncord.state.state import ClusterState
 
 TICKS_PER_JOB = 100
 """Ticks of one job decided in one go; after a long outage several rounds follow."""
+_CLAIMED_WITHIN = timedelta(seconds=0.5)
 _LOOK_AHEAD = 10_000
 """Late ticks looked at for one that a calendar lets run."""
 _QUEUE_LIMITS = {"queue_one": 1, "queue_all": 100, "replace": TICKS_PER_JOB}
@@ -181,9 +182,14 @@ class _Ticking:
             yield self._launch(tick, trigger, target="", shard=(0, 1))
 
     def _decide_every_node(self, tick: datetime) -> Iterator[Decision]:
-        nodes = self._placer.matching(self._job)
+        placer = self._placer
+        present = [it for it in placer.matching(self._job).values() if not placer.is_leaving(it)]
+        nodes = [it.name for it in [it for it in present if not self._has_stalled(it)] or present]
         if not nodes:
-            yield self._final(tick, RunState.MISSED, Reason.NO_TARGET, Trigger.EVERY_NODE)
+            detail = placer.exclusions(self._job)
+            yield self._final(
+                tick, RunState.MISSED, Reason.NO_TARGET, Trigger.EVERY_NODE, detail=detail
+            )
         for index, name in enumerate(nodes):
             shard = (index, len(nodes))
             if self._placer.is_up(name):
@@ -197,6 +203,20 @@ class _Ticking:
                     target=name,
                     shard=shard,
                 )
+
+    def _has_stalled(self, node: Node) -> bool:
+        """Whether an ephemeral worker has not claimed a run, so that the next would be dropped.
+
+        The leader needs a few seconds to notice that a worker is gone.
+        """
+        if not node.ephemeral_seconds or self._job.spec.overlap in ("allow", "queue_all"):
+            return False
+        return any(
+            run.state is RunState.PENDING
+            and run.assigned_at is not None
+            and self._lateness.now - max(run.due_at, run.assigned_at) > _CLAIMED_WITHIN
+            for run in self._state.runs_of_job(self._job.id, node.name)
+        )
 
     def _launch(
         self, tick: datetime, trigger: Trigger, *, target: str, shard: tuple[int, int]

@@ -5,7 +5,6 @@ from typing import Any
 
 from croncord.domain.model import Job, JobSpec, Value
 from croncord.domain.parameters import preset_values
-from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.pacing import paced
@@ -238,9 +237,8 @@ class JobCheck:
             told["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
             told["notes"] = list(dict.fromkeys(notes))
         if "target" not in wrong:
-            nodes = [node for node in state.nodes.values() if matches(spec.target, node)]
-            told["matching_nodes"] = [node.name for node in nodes]
-            told["placement"] = placement(state, spec).text
+            where = placement(state, spec, old)
+            told["matching_nodes"], told["placement"] = where.matching, where.text
         return told
 
     async def _script(self, caller: Caller, script: object) -> Json:

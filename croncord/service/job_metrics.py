@@ -43,7 +43,7 @@ class JobMetrics:
         self._known = {job.id: self._known[job.id] for job in shown if job.id in self._known}
         rows = {job.id: state.recent.get(job.id, ()) for job in shown}
         results = {job.id: state.result_of(job.id) for job in shown}
-        failures = {job.id: results[job.id].failures(job.spec.target, state.nodes) for job in shown}
+        failures = {job.id: results[job.id].failures(job, state.nodes) for job in shown}
         successes = {
             job.id: results[job.id].succeeded_at or self._earlier_success(state, job.id)
             for job in shown

@@ -10,7 +10,6 @@ from croncord.domain.code_variables import accepts_code
 from croncord.domain.dependency_order import upstream_first
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.policy import matches
 from croncord.domain.run_history import span
 from croncord.domain.ticks import pace, ticks_after
 from croncord.domain.written_fields import misplaced_field_warnings
@@ -18,6 +17,7 @@ from croncord.pacing import paced
 from croncord.service.caller import Caller
 from croncord.service.lookup import may_use_secret, sees
 from croncord.service.pending_reason import without_cpu_limits
+from croncord.service.placing import eligible_nodes, excluded_nodes
 from croncord.state.jobs_apply import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
@@ -58,7 +58,7 @@ class JobWarnings:
             missing = (name for name in spec.calendars if name not in self._state.calendars)
             found += [f"Calendar {name!r} does not exist yet." for name in missing]
         if "target" not in wrong:
-            found += self._nodes(spec)
+            found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
         found += _code_parameters(spec)
         found += self._dependencies(spec, old)
@@ -104,9 +104,11 @@ class JobWarnings:
                 f"{span(between)} between scheduled runs."
             )
 
-    def _nodes(self, spec: JobSpec) -> Iterator[str]:
-        nodes = [node for node in self._state.nodes.values() if matches(spec.target, node)]
-        if not nodes:
+    def _nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        nodes = eligible_nodes(self._state, spec, old)
+        if not nodes and (excluded := excluded_nodes(self._state, spec, old)):
+            yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
+        elif not nodes:
             yield "No node currently matches the job's target, so its runs would be missed."
         elif not any(node.up and not node.draining for node in nodes):
             yield "All matching nodes are currently down or draining."

@@ -7,10 +7,10 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from croncord.domain.eligibility import exclusions, may_run
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.policy import matches
 from croncord.domain.preview import Preview, preview
 from croncord.domain.run import GivenSecret, run_id
 from croncord.domain.validation import (
@@ -144,7 +144,7 @@ class JobService:
                 (states.of(job), job)
                 for job in seen_jobs(agreed, caller)
                 if (not tags or tags.issubset(job.spec.tags))
-                and (not nodes or all(matches(job.spec.target, on) for on in nodes))
+                and (not nodes or all(may_run(job, on) for on in nodes))
                 and paused in (None, job.spec.paused)
                 and (not words or _has_words(job.spec, words))
             ]
@@ -315,8 +315,9 @@ class JobService:
         on = agreed.nodes.get(node)
         if node and on is None:
             errors.append(FieldError("node", f"node {node[:128]!r} not found"))
-        elif on is not None and not matches(job.spec.target, on):
-            errors.append(FieldError("node", f"{node!r} does not match the job's target"))
+        elif on is not None and not may_run(job, on):
+            cause = exclusions(job.spec.target, job.trusted_tags, [on])
+            errors.append(FieldError("node", cause or f"{node!r} does not match the job's target"))
         if len(idempotency_key) > 128 or not idempotency_key.isprintable():
             errors.append(FieldError("idempotency_key", "must be at most 128 printable characters"))
         if errors:
@@ -395,7 +396,7 @@ class JobService:
         return self._shown(caller, changed, self._state_client.state)
 
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> Json:
-        next_run, where = self._open_ticks.next(state, job), placement(state, job.spec)
+        next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
         facts = facts_json(job, state, next_run=next_run, where=where)
         return spec_json(job_in_reach(state, caller, job).spec) | facts
 

@@ -28,7 +28,7 @@ class NextView(View, frozen=True, kw_only=True):
 
 def next_json(state: ClusterState, job: Job) -> Json:
     """Tell when the next run is and where it may go."""
-    where = placement(state, job.spec)
+    where = placement(state, job.spec, job)
     due, asked = OpenTicks().next(state, job), asked_for(state, job)
     if asked is not None and (due is None or asked <= due):
         due, text = asked, f"A manual run is scheduled for {when(asked)}."
@@ -85,8 +85,8 @@ def _rules(state: ClusterState, job: Job) -> Iterator[Step]:
         yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
     if state.paused:
         yield _plain("The cluster is paused.", "cluster pause")
-    elif not placement(state, job.spec).available:
-        yield _plain(f"No node can run the job: {placement(state, job.spec).text}.", "target")
+    elif not (where := placement(state, job.spec, job)).available:
+        yield _plain(f"No node can run the job: {where.text}.", "target")
 
 
 def _run(

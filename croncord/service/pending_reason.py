@@ -4,14 +4,16 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from croncord.calendars import closed_by
+from croncord.domain.eligibility import accepts, exclusions
 from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.model import Job, join_names
+from croncord.domain.model import Job, Node, join_names
 from croncord.domain.outcome import event_order
 from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
 from croncord.state.overlapping import overlapping_runs
+from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
@@ -99,11 +101,7 @@ def no_node(
     state: ClusterState, run: Run, job: Job, leader: str, node_reports: Sequence[NodeReport]
 ) -> Reason | None:
     """Return why there is no node for a run now; None when there is one."""
-    members = [
-        node
-        for node in state.nodes.values()
-        if run.target in ("", node.name) and matches(job.spec.target, node)
-    ]
+    members = _eligible(state, run, job)
     if not members:
         return Reason.NO_TARGET
     if job.spec.limits.cpu_percent is not None:
@@ -120,6 +118,20 @@ def no_node(
     return None if any(state.has_room(node.name, run.id) for node in asked) else Reason.NO_CAPACITY
 
 
+def _candidates(state: ClusterState, run: Run) -> list[Node]:
+    return [node for node in state.nodes.values() if run.target in ("", node.name)]
+
+
+def _eligible(state: ClusterState, run: Run, job: Job) -> list[Node]:
+    target, tags = job.spec.target, tags_of(state, job)
+    return [it for it in _candidates(state, run) if matches(target, it) and accepts(it, tags)]
+
+
+def refusing_nodes(state: ClusterState, run: Run, job: Job) -> str:
+    """Name the matching nodes that do not accept a run without an eligible node; empty for none."""
+    return exclusions(job.spec.target, tags_of(state, job), _candidates(state, run))
+
+
 def _pressed(node_reports: Sequence[NodeReport]) -> dict[str, str]:
     """Return the nodes that take no new runs, and what they are short of."""
     return {each.vitals.name: each.vitals.pressure for each in node_reports if each.vitals.pressure}
@@ -131,11 +143,10 @@ def _node(
     job = state.job_version(run.job_id, run.job_version)
     if job is None or (reason := no_node(state, run, job, leader, node_reports)) is None:
         return None
-    pressed = {
-        name: short
-        for name, short in _pressed(node_reports).items()
-        if name in state.nodes and matches(job.spec.target, state.nodes[name])
-    }
+    if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
+        return _told(run, f"is waiting for a node that accepts the job: {refusing}", rule="target")
+    eligible = {node.name for node in _eligible(state, run, job)}
+    pressed = {name: short for name, short in _pressed(node_reports).items() if name in eligible}
     if reason is Reason.NO_CAPACITY and pressed:
         told = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
         return _told(run, f"is waiting for a node with free resources: {told}")
@@ -146,11 +157,7 @@ def _node(
 
 def drained_nodes(state: ClusterState, run: Run, job: Job) -> str:
     """Name the drained nodes on which a run without an available node could start; empty for none."""
-    names = [
-        node.name
-        for node in state.nodes.values()
-        if node.draining and run.target in ("", node.name) and matches(job.spec.target, node)
-    ]
+    names = [node.name for node in _eligible(state, run, job) if node.draining]
     if not names:
         return ""
     verb = "is" if len(names) == 1 else "are"

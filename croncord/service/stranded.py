@@ -5,13 +5,14 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.eligibility import is_leaving
+from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.pending_reason import drained_nodes, held_up, no_node
+from croncord.service.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
 from croncord.state.state import ClusterState
@@ -70,14 +71,22 @@ def _is_late(run: Run, since: datetime) -> bool:
     return run.node is None or (run.assigned_at or run.decided_at) < since
 
 
+def _is_for_leaving_worker(state: ClusterState, run: Run) -> bool:
+    """Whether a join or boot run waits for an ephemeral worker that may not come back."""
+    node = state.nodes.get(run.target)
+    return run.trigger is Trigger.EVERY_NODE and bool(run.by and node and is_leaving(node))
+
+
 def _reason(state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]) -> str:
     """Return why a late run does not start; empty when it only waits for other runs to end."""
     job = state.job_version(run.job_id, run.job_version)
-    if job is None:
+    if job is None or _is_for_leaving_worker(state, run):
         return ""
     if run.node is not None:
         return "" if held_up(state, run) else f"node {run.node} has not started the run"
     reason = no_node(state, run, job, leader, node_reports)
     if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
         return drained
+    if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
+        return refusing
     return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](job.spec)

@@ -11,7 +11,7 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.alert_rules import judge_run, with_alert
+from croncord.domain.alert_rules import judge_run, with_alert, without_removed_nodes
 from croncord.domain.approval_text import input_lines
 from croncord.domain.gates import gates_of, source_of
 from croncord.domain.level import reworded
@@ -48,7 +48,8 @@ def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
             keep_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
         before = state.watches.get(job.id, _NOTHING)
         others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
-        judged = judge_run(row, before, job, wanted=wanted, others=others, at=at)
+        current = without_removed_nodes(before, state.nodes, wanted)
+        judged = judge_run(row, current, job, wanted=wanted, others=others, at=at)
     else:
         judged = judge(row, before, job, state.notify_rule)
     keep_watch(state, job.id, before, judged.watch)

@@ -20,7 +20,7 @@ from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
 """Entries per job. Beyond it, the oldest ones and the newest one are kept."""
-_NOT_WANTED: Final = CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK}
+_NOT_WANTED: Final = CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT}
 _NOTHING: Final = Watch()
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from croncord.domain.eligibility import may_run
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Dependency, Job, JobSpec
 from croncord.domain.outcome import Result, conditions, meets_condition, result_of
@@ -24,8 +25,10 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
     """Yield the runs, pending and skipped, that the end of a run creates; the caller stores them.
 
     A run that a rule skipped starts nothing, unless the rule was that its own upstream job had failed.
+    If its ephemeral worker left, the steps that would have continued on that worker record the same.
     """
-    upstream, result = state.jobs.get(ended.job_id), downstream_result(ended)
+    upstream = state.jobs.get(ended.job_id)
+    result = "success" if ended.node_left else downstream_result(ended)
     if upstream is None or not ended.fire_dependents or result == "skipped":
         return
     for job in state.jobs_after(upstream.name):
@@ -41,14 +44,18 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
         is_handler = wanted == {"failure"}  # such as a rollback, which concerns all nodes
-        if state.level >= 4 and not is_handler and ended.target and _has_same_nodes(upstream, job):
+        stays_on_node = state.level >= 4 and not is_handler and bool(ended.target)
+        if stays_on_node and _has_same_nodes(state, upstream, job):
             row = msgspec.structs.replace(
                 row,
                 target=ended.target,
                 shard_index=ended.shard_index,
                 shard_count=ended.shard_count,
             )
-        yield from decide_step(state, job, row, starts=starts)
+        if not ended.node_left:
+            yield from decide_step(state, job, row, starts=starts)
+        elif row.target:
+            yield skipped(row, Reason.NODE_LEFT)
 
 
 def downstream_result(ended: Run) -> Result:
@@ -58,11 +65,14 @@ def downstream_result(ended: Run) -> Result:
     return "skipped" if is_canceled else result_of(ended)
 
 
-def _has_same_nodes(upstream: Job, job: Job) -> bool:
+def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
     first, second = upstream.spec.target, job.spec.target
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
-    return first.every_node and second.every_node and is_same
+    if not (first.every_node and second.every_node and is_same):
+        return False
+    reserved = (node for node in state.nodes.values() if node.only_for)
+    return all(may_run(upstream, node) == may_run(job, node) for node in reserved)
 
 
 def new_step(

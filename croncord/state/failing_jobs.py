@@ -24,7 +24,7 @@ class Failure(NamedTuple):
 
 def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime) -> Failure | None:
     """Return what the job has not recovered from: a failure after `since`, or dropped runs at any time."""
-    failures = result.failures(job.spec.target, state.nodes)
+    failures = result.failures(job, state.nodes)
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
     entries = entries or _dropped(state, job, result)
     worst = worst_entry(entries)
@@ -40,5 +40,5 @@ def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]
         entry
         for scope, entry in result.dropped.items()
         if (watch.trouble.get(scope) == "missed" or scope in watch.skipping)
-        and is_current_scope(scope, job.spec.target, state.nodes)
+        and is_current_scope(scope, job, state.nodes)
     ]

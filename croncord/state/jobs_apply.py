@@ -14,6 +14,7 @@ from croncord.state.commands import DeleteJob, PauseJob, PutJob
 from croncord.state.dependents import circle
 from croncord.state.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.reconnecting import may_still_run
+from croncord.state.reservations import unassign_refused
 from croncord.state.state import ClusterState, Outcome, refuse
 
 TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
@@ -64,6 +65,8 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
     state.put_job(job)
     state.put_version(job)
     reset_alerts(state, job, old, command.at)
+    if old is not None and old.trusted_tags != job.trusted_tags:
+        unassign_refused(state, state.runs_of_job(job.id))
     if old is not None and old.name != job.name:
         _rename_in_dependents(state, old.name, job.name, command)
     if command.keeps_downstream is not None:

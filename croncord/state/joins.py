@@ -51,12 +51,12 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
 
 def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
     """Return the results of a job after one or more of its runs have ended."""
-    steps = {step.run: step for step in _steps(before)} if before else {}
+    steps = {step.run: step for step in before.steps or _steps(before)} if before else {}
     for run in runs:
         steps[run.id] = StepEnd(
             run=run.id,
             slot=run.slot,
-            result=downstream_result(run),
+            result="node_left" if run.node_left else downstream_result(run),
             generation=run.inherited.generation,
             decided_at=run.decided_at,
         )
@@ -79,9 +79,9 @@ def _old_end(before: FlowEnd | None, ended: Run) -> FlowEnd:
 
 
 def _steps(end: FlowEnd) -> Sequence[StepEnd]:
-    """Return the results in either stored form."""
+    """Return the results that count, in either stored form."""
     if end.steps:
-        return end.steps
+        return [step for step in end.steps if step.result != "node_left"] or end.steps
     failed = [
         StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
         for target, run in end.failed.items()
@@ -140,7 +140,7 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
 
 def _worst(steps: Iterable[StepEnd]) -> Result:
     results = {step.result for step in steps}
-    return "failure" if "failure" in results else "skipped" if "skipped" in results else "success"
+    return "failure" if "failure" in results else "success" if results == {"success"} else "skipped"
 
 
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
@@ -163,7 +163,8 @@ def _with_joined(state: ClusterState, row: Run, ends: Sequence[FlowEnd]) -> Run:
     joined = tuple(
         run
         for end in ends
-        for run in [it.run for it in sorted(end.steps, key=lambda it: it.slot)] or [end.run]
+        for run in [it.run for it in sorted(_steps(end), key=lambda it: it.slot) if end.steps]
+        or [end.run]
     )
     is_direct = state.level < 4 or row.upstream in joined
     return msgspec.structs.replace(

@@ -3,8 +3,9 @@
 
 import msgspec
 
+from croncord.domain.eligibility import accepts
 from croncord.domain.gates import gates_of, stopping_pause
-from croncord.domain.lifecycle import Trigger
+from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Job, JoinToken, JoinUse, Node
 from croncord.domain.policy import matches
 from croncord.domain.run import Run, run_id
@@ -22,6 +23,7 @@ from croncord.state.commands import (
     SetLogLevel,
 )
 from croncord.state.endings import end_run
+from croncord.state.reservations import unassign_refused
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -76,6 +78,7 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
         if old.role == "worker" and node.role != "worker":
             state.workers.pop(node.name, None)
     state.nodes[node.name] = node
+    unassign_refused(state, state.runs_of_node(node.name))
     rows: list[Run] = []
     if old is None or old.joining:
         rows = _run_on_join(state, node, command)
@@ -105,6 +108,8 @@ def _run_once(
     rows: list[Run] = []
     for job in sorted(jobs, key=lambda job: job.id):
         if not matches(job.spec.target, node, exactly=state.level < 2):
+            continue
+        if not accepts(node, job.trusted_tags):
             continue
         row = msgspec.structs.replace(
             new_run(
@@ -163,7 +168,12 @@ def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
         return refuse("not_found", f"no node named {command.name!r}")
     if command.deregisters and not node.ephemeral_seconds:
         return refuse("forbidden", f"{node.name} is not an ephemeral worker")
-    if node.up and state.runs_of_node(command.name) and not command.force:
+    if command.deregisters and node.up and command.by != f"node:{node.name}":
+        return refuse("conflict", f"{node.name} is up again")
+    runs = state.runs_of_node(node.name)
+    if command.deregisters:  # the leader gives unclaimed runs to other nodes
+        runs = [run for run in runs if run.state is not RunState.PENDING]
+    if node.up and runs and not command.force:
         return refuse(
             "conflict",
             f"node {node.name} has active runs; drain it and wait for them to finish, or use --force",
@@ -262,6 +272,7 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
     )
     state.nodes[node.name] = _with_terms(node, token, old) if state.level >= 4 else node
     _put_identity(state, command)
+    unassign_refused(state, state.runs_of_node(node.name))
     for run in state.runs_of_node(node.name):  # the previous node of that name left them
         note_secrets(state, run)
     return Outcome(role)

@@ -49,7 +49,7 @@ class RecentRuns(NotifyTables):
         job = self.jobs.get(job_id)
         if job is None:
             return JobResult()
-        return result_of_runs(self.recent.get(job_id, ()), job.spec.target, self.nodes)
+        return result_of_runs(self.recent.get(job_id, ()), job, self.nodes)
 
     def last_state(self, job_id: str) -> str | None:
         """Return `result_of(job_id).state`, from an index."""
@@ -64,9 +64,7 @@ class RecentRuns(NotifyTables):
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.level >= 4:
-            self.results[job.id] = with_run(
-                self.result_of(job.id), run, job.spec.target, self.nodes
-            )
+            self.results[job.id] = with_run(self.result_of(job.id), run, job, self.nodes)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
         self._file(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
 

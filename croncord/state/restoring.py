@@ -12,9 +12,9 @@ from typing import Protocol
 
 import msgspec
 
+from croncord.domain.eligibility import is_leaving, may_run
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Instant, Job, Node, script_sha256
-from croncord.domain.policy import matches
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import FILES_FROM, Run
 from croncord.domain.ticks import due_at, tick_run_id, undecided_ticks
@@ -180,7 +180,7 @@ def _rows_of(state: ClusterState, job: Job, tick: datetime, beginning: Beginning
 def _targets(state: ClusterState, job: Job) -> list[str]:
     if not job.spec.target.every_node:
         return [""]
-    found = (node.name for node in state.nodes.values() if matches(job.spec.target, node))
+    found = (it.name for it in state.nodes.values() if may_run(job, it) and not is_leaving(it))
     return sorted(found) or [""]
 
 
@@ -199,10 +199,12 @@ def _take_over(state: ClusterState, beginning: Beginning) -> None:
     for node in state.nodes.values():
         if node.disk:
             state.removed[node.disk] = removal_record(state, node, beginning.at, BY)
+    reservations = {node.name: node.only_for for node in state.nodes.values()}
     state.nodes.clear()
     state.workers.clear()
     for node in beginning.nodes:
-        state.nodes[node.name] = node
+        only_for = reservations.get(node.name, ())
+        state.nodes[node.name] = msgspec.structs.replace(node, only_for=only_for)
     state.cluster_id = beginning.cluster_id
     state.session_key = beginning.session_key
     state.join_tokens.clear()

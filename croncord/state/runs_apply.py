@@ -33,6 +33,7 @@ from croncord.state.endings import (
 from croncord.state.inheritance import as_first_step
 from croncord.state.overlapping import blocking_run
 from croncord.state.reconnecting import as_reconnected
+from croncord.state.reservations import is_accepted
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workers_apply import note_secrets
 
@@ -132,7 +133,7 @@ def _is_well_formed(batch: JobDecisions) -> bool:
 def _decided_row(state: ClusterState, job: Job, decision: Decision, command: DecideTicks) -> Run:
     pending = decision.state is RunState.PENDING
     reason, detail, locks = decision.reason, decision.detail, job.spec.locks
-    assigned = pending and decision.node is not None
+    assigned = pending and decision.node is not None and is_accepted(state, decision.node, job)
     if assigned and (blocker := state.lock_blocker(decision.run_id, locks)):
         # Another leader's decision came between: the run waits, whatever this one saw.
         assigned, reason, detail = False, Reason.LOCK_HELD, blocker
@@ -187,6 +188,8 @@ def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:
         if run is None or run.attempt != assignment.attempt or run.state is not RunState.PENDING:
             continue
         if run.awaits_approval:
+            continue
+        if not is_accepted(state, assignment.node, state.job_version(run.job_id, run.job_version)):
             continue
         # The leader may not have seen an assignment of its own that was agreed meanwhile.
         has_room = state.has_room(assignment.node, run.id) and _has_turn(state, run)

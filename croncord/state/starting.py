@@ -5,10 +5,10 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.domain.eligibility import exclusions, is_leaving, may_run
 from croncord.domain.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, script_sha256
-from croncord.domain.policy import matches
 from croncord.domain.run import Run, run_id
 from croncord.state.approval_rules import ask_for_approval, needs_approval
 from croncord.state.command import Command
@@ -75,17 +75,18 @@ def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
     """Return the rows of a run: itself, or one per matching node for an every-node job.
 
     The first keeps the run's id, the others' ids follow from it; they are one flow. Those of nodes that are down are
-    missed at once, as they are for a tick.
+    missed at once, as they are for a tick. Ephemeral workers that are down or drained get none.
     """
     if not job.spec.target.every_node or run.target:
         return [run]
     nodes = sorted(
-        (node for node in state.nodes.values() if matches(job.spec.target, node)),
+        (node for node in state.nodes.values() if may_run(job, node) and not is_leaving(node)),
         key=lambda node: node.name,
     )
     if not nodes:
         end = skipped if state.level >= 4 and run.awaits_approval else missed
-        return [end(run, Reason.NO_TARGET)]
+        detail = exclusions(job.spec.target, job.trusted_tags, state.nodes.values()) or run.detail
+        return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
     rows = []
     for index, node in enumerate(nodes):
         key = f"every_node:{run.id}"

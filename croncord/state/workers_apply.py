@@ -10,6 +10,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node, RemovedNode, join_names
 from croncord.domain.run import Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
+from croncord.state.reservations import unassign_refused
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.upstream_runs import upstream_ids
 from croncord.state.worker_commands import (
@@ -135,6 +136,7 @@ def reserve_node(state: ClusterState, command: ReserveNode) -> Outcome:
         return _unknown(command.name)
     node = msgspec.structs.replace(node, only_for=command.only_for)
     state.nodes[node.name] = node
+    unassign_refused(state, state.runs_of_node(node.name))
     return Outcome(node)
 
 

@@ -39,5 +39,6 @@ def _deciding_run(runs: Sequence[RunSummary]) -> RunSummary:
     """Return the worst of the newest run of each node."""
     ordered = sorted(runs, key=lambda run: run["order"])
     current = newest_in_slots(ordered, lambda run: run["slot"])
+    current = [run for run in current if not run["node_left"]] or current
     state = worst_state(RunState(run["state"]) for run in current)
     return next(run for run in current if run["state"] == state)

@@ -118,9 +118,9 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
         for target in ("n1", "n2", "n3")
         if decided == 0 or data.draw(st.booleans())
     ]
-    result = JobResult()
+    result, job = JobResult(), Cluster().add_job(target=EVERY_NODE)
     for run in data.draw(st.permutations(runs)):
-        result = with_run(result, run, EVERY_NODE, {it: node(it) for it in ("n1", "n2", "n3")})
+        result = with_run(result, run, job, {it: node(it) for it in ("n1", "n2", "n3")})
     expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)
 

@@ -1,0 +1,78 @@
+"""Ephemeral workers that have left: their deregistration, and the runs that waited for them. Pure."""
+
+from collections import Counter
+from collections.abc import Iterator
+from datetime import timedelta
+from functools import cached_property
+from itertools import islice
+from typing import Final
+
+from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.run import Run
+from croncord.scheduler.placement import Placer
+from croncord.scheduler.planner_input import PlannerInput
+from croncord.state.commands import RemoveNode
+from croncord.state.state import ClusterState
+
+RECONNECT_TIME: Final = timedelta(seconds=20)
+"""A new leader deregisters no worker before this: workers may still be trying other members."""
+_AT_ONCE: Final = 20
+"""Deregistrations per plan, so that a large scale-in does not delay scheduled runs."""
+
+
+def deregistrations(state: ClusterState, facts: PlannerInput) -> Iterator[RemoveNode]:
+    """Yield the removal of the workers that this leader has not heard from for their whole timeout."""
+    if facts.led_since is not None and facts.now - facts.led_since < RECONNECT_TIME:
+        return
+    expired = (
+        node.name
+        for node in state.nodes.values()
+        if node.ephemeral_seconds
+        and not node.up
+        and facts.silent_seconds[node.name] >= node.ephemeral_seconds
+        and (facts.now - node.changed_at).total_seconds() >= node.ephemeral_seconds
+    )
+    for name in islice(expired, _AT_ONCE):
+        yield RemoveNode(at=facts.now, by=facts.by, name=name, deregisters=True)
+
+
+class Departures:
+    """Decides, for one plan, how the pending runs end that only such a worker may run."""
+
+    def __init__(self, state: ClusterState, placer: Placer) -> None:
+        self._state = state
+        self._placer = placer
+        self._left: Counter[tuple[str, str]] = Counter()
+        """By job and workflow run, the runs that this plan ends as `node_left`."""
+
+    def end_of(self, run: Run, *, is_too_late: bool) -> tuple[RunState, Reason] | None:
+        """Return how a pending run ends now, or None if it is handled like any other."""
+        if not run.target or run.is_later:
+            return None
+        node = self._state.nodes.get(run.target)
+        is_gone = node is None and run.target in self._deregistered
+        if not is_gone and not (node is not None and self._placer.is_leaving(node)):
+            return None
+        if not run.attempts and not run.rerun_of:
+            if run.shard_count > 1:
+                return self._end_of_share(run)
+            is_join_or_boot = run.trigger is Trigger.EVERY_NODE and bool(run.by)
+            if is_join_or_boot and (is_gone or is_too_late):
+                return RunState.SKIPPED, Reason.NODE_LEFT
+        return (RunState.MISSED, Reason.NODE_DOWN) if is_gone else None
+
+    def _end_of_share(self, run: Run) -> tuple[RunState, Reason]:
+        """End one node's run of an every-node job. It is missed if all other nodes left too."""
+        key = (run.job_id, run.flow_id)
+        if key not in self._left:
+            earlier = self._state.result_of(run.job_id).latest.values()
+            self._left[key] = sum(it.node_left and it.flow == run.flow_id for it in earlier)
+        self._left[key] += 1
+        if self._left[key] == run.shard_count:
+            return RunState.MISSED, Reason.NO_TARGET
+        return RunState.SKIPPED, Reason.NODE_LEFT
+
+    @cached_property
+    def _deregistered(self) -> set[str]:
+        newest = {it.name: it.has_deregistered for it in self._state.removed.values()}
+        return {name for name, has_deregistered in newest.items() if has_deregistered}

@@ -1,0 +1,36 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Keeps unclaimed runs off the nodes that do not accept their job, whatever the leader decided."""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from croncord.domain.eligibility import accepts
+from croncord.domain.lifecycle import RunState
+from croncord.domain.model import Job
+from croncord.domain.run import Run
+from croncord.state.state import ClusterState
+
+
+def tags_of(state: ClusterState, job: Job) -> tuple[str, ...]:
+    """Return the tags that open reserved nodes to this version of a job: those that it still has."""
+    current = state.jobs.get(job.id, job).trusted_tags
+    return tuple(tag for tag in job.trusted_tags if tag in current)
+
+
+def is_accepted(state: ClusterState, name: str, job: Job | None) -> bool:
+    """Whether a node accepts this version of a job. The planner handles unknown nodes and jobs."""
+    node = state.nodes.get(name)
+    return node is None or job is None or accepts(node, tags_of(state, job))
+
+
+def unassign_refused(state: ClusterState, runs: Iterable[Run]) -> None:
+    """Queue those of the runs again that are assigned to a node that may no longer claim them."""
+    for run in state.in_order(runs):
+        if run.state is not RunState.PENDING or run.node is None:
+            continue
+        if not is_accepted(state, run.node, state.job_version(run.job_id, run.job_version)):
+            queued = msgspec.structs.replace(
+                run, node=None, replicas=(), assigned_at=None, assigned_by="", assigned_term=0
+            )
+            state.put_run(queued)
