@@ -14,6 +14,7 @@ from croncord.domain.level import LEVEL
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError
 from croncord.join_messages import JoinAnswer, JoinRequest
+from croncord.node.instance import instance_id
 from croncord.node.peers import HttpPeers, RefusedCall
 from croncord.node_identity import NodeIdentity
 from croncord.raft.replica import RaftReplica
@@ -180,6 +181,7 @@ def make_replica(
         on_failure=on_failure,
         before_snapshot=before_snapshot,
         make_room=make_room,
+        instance=instance_id(settings.data_dir),
     )
 
 

@@ -67,7 +67,7 @@ async def serve_worker(
         standing = DataDir(settings.data_dir)
         standing.check_not_removed()
         standing.stay_worker()
-        if not standing.is_workers:
+        if not standing.is_workers or _has_only_token(settings, standing):
             await _join(settings, standing)
         _note_who_it_is(settings, standing)
         log.info("starting CronCord %s as worker %s", __version__, settings.name)
@@ -76,6 +76,12 @@ async def serve_worker(
     if worker.starts_again:
         start_anew(environment)
     return status
+
+
+def _has_only_token(settings: Settings, standing: DataDir) -> bool:
+    """Whether a worker has lost its key, and was given a join token to get a new one."""
+    has_credential = standing.worker_key() or cluster_secret(settings, standing)
+    return not has_credential and bool(settings.read_join_token())
 
 
 async def _join(settings: Settings, standing: DataDir) -> NoReturn:
@@ -213,7 +219,7 @@ class Worker:
             raise ConfigError(
                 "this worker has no key of its own, and was started without the cluster secret",
                 hint="Start the worker with the same --secret-file as before. If worker.key was "
-                f"lost, move {settings.data_dir} away and join with a new join token.",
+                f"lost, start it with a token from `croncord cluster join-token --name {settings.name}`.",
             )
         if settings.role in _MEMBER_ROLES and secret is None and not settings.read_join_token():
             raise ConfigError(

@@ -1,34 +1,22 @@
 """The agent on a worker: its orders, results and outputs go over one connection to a member."""
 
 import asyncio
-import contextlib
-from datetime import UTC, datetime, timedelta
 
 import pytest
-from peer_server import SECRET, PeerServer
+from peer_server import SECRET
 from waiting import HANG_SECONDS, eventually
+from worker_site import DISK, ME, Site, vitals
 
-from croncord.clock import SystemClock
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import JobSpec, Node
+from croncord.domain.model import JobSpec
 from croncord.domain.run import run_id
 from croncord.errors import Conflict, StoreError
-from croncord.logs.log_store import LogStore
 from croncord.node import attachment
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import VolatileJournal
-from croncord.node.attachment import Attachment
-from croncord.node.order_secrets import OrderSecrets
 from croncord.node.outputs_at_members import OutputsAtMembers
-from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
-from croncord.node.vault import SecretVault
-from croncord.node.worker_credentials import WorkerCredentials
+from croncord.node.scripted import Play
 from croncord.ports import LogKey
-from croncord.raft.solo import SoloReplica
-from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.service.workers import AccessEnded, ConnectedWorker, Peer
 from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
     Claim,
     ClaimRuns,
     ConcludeRuns,
@@ -36,8 +24,6 @@ from croncord.state.commands import (
     FinishRuns,
     InitCluster,
     PutJob,
-    PutNode,
-    RaiseLevel,
     ReconnectRuns,
     RemoveNode,
     RequestKill,
@@ -46,136 +32,7 @@ from croncord.state.commands import (
 )
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import OrderBook, state_of
-from croncord.vitals import Vitals
-from croncord.web.worker_door import WorkerDoor
 from croncord.worker_messages import Asked, Attach, CatchUp
-
-ME, DISK = "w1", "d1"
-
-
-def vitals(running, _index):
-    now = datetime.now(UTC)
-    zero = dict.fromkeys(
-        (
-            "cpu_percent",
-            "load_1m",
-            "memory_bytes",
-            "memory_total_bytes",
-            "disk_bytes",
-            "disk_total_bytes",
-            "applied_index",
-            "uptime_seconds",
-        ),
-        0,
-    )
-    return Vitals(name=ME, at=now, running_runs=running, version="", **zero)
-
-
-class Site:
-    """A cluster of one member, and a worker."""
-
-    def __init__(self, directory):
-        self.clock = SystemClock()
-        self.directory = directory
-        self.replica = SoloReplica("n1")
-        self.machine = ScriptedMachine(self.clock, lambda r: self.plays.get(r.key.run_id, Play()))
-        self.plays = {}
-        self.journal = VolatileJournal()
-        self.tasks = []
-        self.dismissed = asyncio.Event()
-        self.server = None
-
-    async def open(self):
-        await self.replica.start()
-        self.logs = await LogStore.start(self.directory / "logs", node="n1")
-        self.desk = WorkerDesk(
-            name="n1",
-            replica=self.replica,
-            logs=self.logs,
-            clock=self.clock,
-            ended_run=lambda _: None,
-            leader_now=lambda: self.clock.now() - timedelta(seconds=3),
-            vault=SecretVault(SECRET),
-            cipher=OrderSecrets,
-            cluster_secrets=[SECRET],
-        )
-        self.server = await self.serve()
-        await self.propose(RaiseLevel, term=1, level=2)
-        await self.put_node("n1", "voter", self.server.url)
-        await self.put_node(ME, "worker", "", disk=DISK)
-        spec = JobSpec(name="job", script="true", overlap="allow")
-        await self.propose(PutJob, job_id="j", spec=spec, next_due=None)
-
-    async def serve(self, port=0, desk=None):
-        door = WorkerDoor(desk or self.desk)
-        return await PeerServer(self.logs, port=port, workers=door).start()
-
-    async def put_node(self, name, role, http, **more):
-        now = self.clock.now()
-        node = Node(
-            name=name, role=role, http=http, raft="", level=2, joined_at=now, changed_at=now, **more
-        )
-        await self.propose(PutNode, node=node)
-
-    async def propose(self, kind, **fields):
-        return await self.replica.propose(kind(at=self.clock.now(), **fields))
-
-    def begin(self, *urls, disk=DISK):
-        """Start a life of the worker; `urls` are members besides the first."""
-        self.attachment = Attachment(
-            greeting=Attach(name=ME, disk=disk, cluster_id=self.replica.state.cluster_id),
-            credentials=WorkerCredentials(
-                key=None, cluster_secret=SECRET, store_key=None, delete_secret=None
-            ),
-            clock=self.clock,
-            urls=[self.server.url, *urls],
-            tls=lambda _: None,
-            in_hand=lambda: list(self.machine.parts),
-            on_members=lambda _: None,
-            on_dismissed=lambda _: self.dismissed.set(),
-        )
-        outputs = OutputsAtMembers(self.attachment)
-        agent = Agent(
-            name=ME,
-            replica=self.attachment,
-            runner=ScriptedRunner(self.machine, outputs),
-            clock=self.clock,
-            journal=self.journal,
-            offset=lambda: 0,
-        )
-        self.tasks = [
-            asyncio.create_task(agent.run()),
-            asyncio.create_task(self.attachment.run(vitals)),
-        ]
-
-    async def end(self):
-        for task in self.tasks:
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
-
-    async def close(self):
-        await self.end()
-        await self.server.stop()
-        await self.logs.stop()
-        await self.replica.stop()
-
-    async def run(self, play, node=ME, **fields):
-        now = self.clock.now()
-        id_ = run_id("j", now, str(len(self.plays)))
-        self.plays[id_] = play
-        await self.propose(TriggerRun, job_id="j", run_id=id_, **fields)
-        given = Assignment(run_id=id_, attempt=1, node=node, replicas=("n1",))
-        await self.propose(AssignRuns, term=1, assignments=(given,))
-        return id_
-
-    def exit_script(self, id_):
-        """Let a running script exit now."""
-        self.machine._finish(self.machine.parts[LogKey(id_, 1)], "exited")
-
-    async def in_state(self, id_, state):
-        await eventually(lambda: self.replica.state.run(id_).state is state)
-        return self.replica.state.run(id_)
 
 
 @pytest.fixture
@@ -357,17 +214,7 @@ class _Full:
 
 
 async def test_outputs_that_end_together_leave_the_members_that_refused_them(site):
-    full = WorkerDesk(
-        name="n2",
-        replica=site.replica,
-        logs=_Full(),
-        clock=site.clock,
-        ended_run=lambda _: None,
-        leader_now=site.clock.now,
-        vault=SecretVault(SECRET),
-        cipher=OrderSecrets,
-        cluster_secrets=[SECRET],
-    )
+    full = site.new_desk("n2", _Full())
     refusing = [await site.serve(desk=full) for _ in range(2)]
     keys = [LogKey(await site.run(Play()), 1) for _ in range(2)]
     site.begin()
