@@ -16,7 +16,15 @@ from croncord.state.inheritance import as_first_step
 from croncord.state.job_addresses_apply import use_job_address
 from croncord.state.joins import detach_superseded, is_being_repeated, remember, reopen
 from croncord.state.kills_apply import request_kill
-from croncord.state.starting import admit, as_later, has_many_later, is_queue_full, new_run
+from croncord.state.starting import (
+    APPROVALS_MAX,
+    admit,
+    as_later,
+    has_many_approvals,
+    has_many_later,
+    is_queue_full,
+    new_run,
+)
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -84,11 +92,8 @@ def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
             "conflict",
             f"{run.by} expires before the run is due; use a token that is still valid then",
         )
-    if is_queue_full(state, job):
-        return refuse(
-            "conflict",
-            f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first",
-        )
+    if problem := _limit_reached(state, job, run):
+        return refuse("conflict", problem)
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         paused = "job" if pause is Reason.PAUSED else "cluster"
@@ -98,6 +103,17 @@ def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
     if gates.calendar != "ignored" and (cause := outside_dates(job, run.decided_at)):
         return refuse("conflict", cause)
     return None
+
+
+def _limit_reached(state: ClusterState, job: Job, run: Run) -> str:
+    if is_queue_full(state, job):
+        return f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first"
+    if has_many_approvals(state, job, run, run.by):
+        return (
+            f"{run.by} already has {APPROVALS_MAX} runs of the job waiting for approval; "
+            "have them approved or rejected, or cancel some first"
+        )
+    return ""
 
 
 def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:

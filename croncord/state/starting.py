@@ -16,6 +16,8 @@ from croncord.state.state import ClusterState
 
 LATER_MAX = 100
 """Runs of one job that may wait for a time that somebody asked for."""
+APPROVALS_MAX = 100
+"""Requests of one user, token or webhook that may wait for approval of one job."""
 
 
 def new_run(
@@ -56,6 +58,17 @@ def is_queue_full(state: ClusterState, job: Job) -> bool:
     return state.level >= 4 and len(state.runs_of_job(job.id)) >= QUEUE_MAX
 
 
+def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool:
+    """Whether the run needs approval, and its requester already has too many that wait for it.
+
+    The runs of an every-node job count once. A backfill has its own limit.
+    """
+    if state.level < 4 or run.inherited.is_backfill or not needs_approval(job, run):
+        return False
+    waiting = (it for it in state.runs_of_job(job.id) if it.awaits_approval and it.by == by)
+    return len({(it.flow_id, it.decided_at) for it in waiting}) >= APPROVALS_MAX
+
+
 def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
     """Return the run records for a new run, active or skipped, after pauses, queue limit and approval.
 
@@ -64,7 +77,7 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         return [skipped(run, pause)]
-    if is_queue_full(state, job):
+    if is_queue_full(state, job) or has_many_approvals(state, job, run, run.by or requested_by):
         return [skipped(run, Reason.QUEUE_FULL)]
     if needs_approval(job, run):
         run = ask_for_approval(state, job, run, requested_by, run.decided_at)
