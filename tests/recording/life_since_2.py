@@ -1,8 +1,10 @@
 """What users do besides since level 2: values, files, flows, approval, secret addresses, channels of teams."""
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
+from urllib.request import HTTPCookieProcessor, build_opener
 
 from fleet import Fleet, FleetNode, wait_for
 
@@ -193,8 +195,23 @@ def end_waiting(fleet: Fleet, node: FleetNode, keys: dict[str, str]) -> None:
 def approve(fleet: Fleet, node: FleetNode, run: str, keys: dict[str, str]) -> None:
     """Have another person let a run start, which succeeds."""
     by = f"Bearer {keys['second']}"
-    _done(node.call("POST", f"/api/v1/runs/{run}/approve", {}, Authorization=by))
+    answer = node.call("POST", f"/api/v1/runs/{run}/approve", {}, Authorization=by)
+    if b"count as the same person" in answer.body:  # from feature level 4 on
+        _approve_as_user(node, run)
+    else:
+        _done(answer)
     _succeeds(fleet, run)
+
+
+def _approve_as_user(node: FleetNode, run: str) -> None:
+    browser = build_opener(HTTPCookieProcessor())
+
+    def submit(path: str, **fields: str) -> str:
+        with browser.open(node.url + path, urlencode(fields).encode(), PATIENCE) as page:
+            return page.read().decode()
+
+    page = submit("/login", name="grace", password=f"grace {PIN}")
+    submit(f"/runs/{run}/approve", csrf_token=re.search('"csrf-token" content="(.*?)"', page)[1])
 
 
 def use_addresses(fleet: Fleet, node: FleetNode, keys: dict[str, str]) -> None:
