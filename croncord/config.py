@@ -96,6 +96,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     role: NodeRole = "auto"
     label: tuple[str, ...] = ()
     max_runs: int = 0
+    run_jobs: bool = True
+    """False for a member that starts no job scripts."""
     notify_command: tuple[str, ...] = ()
     """NAME=PATH of each program that notices may be given to on this node."""
     output_bytes: int = 0
@@ -395,6 +397,8 @@ def check(settings: Settings) -> None:
             hint="Example: page=/usr/local/bin/page-oncall",
         )
     _check_counts(settings)
+    if settings.role == "worker":
+        check_worker(settings)
     _check_security_policy(settings.security_policy)
 
 
@@ -410,6 +414,15 @@ def _check_security_policy(policy: SecurityPolicy) -> None:
         raise ConfigError(
             f"notify_allowed_hosts: {wrong[0]!r} is not a host name or IP address",
             hint="Omit the scheme, port and path. Examples: hooks.slack.com, *.example.com",
+        )
+
+
+def check_worker(settings: Settings) -> None:
+    """Raise ConfigError for settings that a node cannot have if it stays a worker."""
+    if not settings.run_jobs and settings.role in ("auto", "worker"):
+        raise ConfigError(
+            "run_jobs is false, but this node is a worker, and workers only run jobs",
+            hint="Remove the setting. To stop new runs on a worker, run `croncord node drain NAME`.",
         )
 
 

@@ -190,6 +190,12 @@ class Introduction:
                 marker.touch(mode=0o600)
                 return is_first_time
 
+    async def report_no_jobs(self) -> None:
+        """Report `run_jobs = false` as soon as the cluster's feature level can store it."""
+        while self._replica.state.level < 4:
+            await self._clock.sleep(RETRY_SECONDS)
+        await self.run()
+
     def _commands(self, *, is_first_time: bool) -> list[AnyCommand]:
         now = self._clock.now()
         by = f"node:{self._settings.name}"
@@ -240,6 +246,7 @@ class Introduction:
             boot=self._boot if self._replica.state.level > 1 else "",
             tzdata=tzdata_version(),
             max_runs=settings.max_runs,
+            runs_jobs=settings.run_jobs or self._replica.state.level < 4,
             joined_at=now,
             changed_at=now,
         )

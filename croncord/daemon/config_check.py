@@ -10,7 +10,7 @@ from typing import Literal
 
 from croncord.addresses import split_address
 from croncord.clock import SystemClock
-from croncord.config import Settings, read_secret
+from croncord.config import Settings, check_worker, read_secret
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.renewal import node_tls
@@ -45,6 +45,8 @@ def _checks(settings: Settings) -> Iterator[Callable[[], object]]:
     told_authority = DataDir(settings.data_dir).authority_file
     yield partial(node_tls, settings, clock, told_authority=told_authority)
     yield partial(_check_data_dir, settings.data_dir)
+    if DataDir(settings.data_dir).is_workers:
+        yield partial(check_worker, settings)
     if settings.role == "worker":  # it has no address
         return
     yield partial(_check_address, settings.data_dir, "http", settings.http)

@@ -334,6 +334,8 @@ class Daemon(BackgroundParts):
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )
+        if not settings.run_jobs:  # leaders of every release pass over a node under pressure
+            probe.withheld = probe.pressure = "configured to run no jobs"
         agent = Agent(
             name=settings.name,
             replica=replica,
@@ -345,6 +347,7 @@ class Daemon(BackgroundParts):
             vault=self._vault,
             ended_run=self._ledger.get,
             instance=instance,
+            runs_jobs=settings.run_jobs,
         )
         self._in_background("agent", agent.run())
         self._agent, self._probe = agent, probe
@@ -464,6 +467,8 @@ class Daemon(BackgroundParts):
                 "for 15 minutes; run `croncord setup-link` for a new link)"
             )
         await tell_public_url(self._settings, self._replica, self._clock)
+        if not self._settings.run_jobs:
+            await introduction.report_no_jobs()
         if self._settings.role == "worker":
             await self._become_worker()
 

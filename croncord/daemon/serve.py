@@ -14,7 +14,7 @@ from typing import Any, get_args
 from croncord.cli.errors import report
 from croncord.cli.output import say, say_json
 from croncord.cli.parser import Nouns
-from croncord.config import Settings, load_settings
+from croncord.config import Settings, check_worker, load_settings
 from croncord.daemon import service_unit
 from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, place_of, start_anew
@@ -190,6 +190,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
         help="maximum number of concurrent runs on this node; 0 means no limit",
     )
     add(
+        "--run-jobs",
+        action=argparse.BooleanOptionalAction,
+        help="whether this member runs jobs; not available on workers (default: it does)",
+    )
+    add(
         "--log-level",
         choices=["debug", "info", "warning", "error"],
         help="daemon log level (default: info)",
@@ -347,6 +352,7 @@ def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[A
     if standing.is_workers or (settings.role == "worker" and not standing.has_journal):
         from croncord.daemon.worker import serve_worker  # noqa: PLC0415  # see above
 
+        check_worker(settings)
         return serve_worker
     from croncord.daemon.daemon import serve  # noqa: PLC0415  # likewise
 

@@ -205,6 +205,7 @@ class Worker:
             vault=_LateVault(self._credentials.session_key, cluster_secrets),
             instance=instance,
             ended_run=self._attachment.ended_run,
+            runs_jobs=settings.run_jobs,
         )
         self._is_dismissed = asyncio.Event()
         self.starts_again = False

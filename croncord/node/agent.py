@@ -69,15 +69,18 @@ class Agent:
         vault: Vault | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
         instance: str = "",
+        runs_jobs: bool = True,
     ) -> None:
         """Take what it works with.
 
         `offset` tells how many milliseconds this node's clock is ahead of the leader's, `pressure`
         what the machine is too short of to take new runs, `ended_run` a row of the ledger.
-        `instance` identifies this process; see `croncord.node.instance`.
+        `instance` identifies this process; see `croncord.node.instance`. Without `runs_jobs` it
+        starts no script, not even for a run that was claimed for it.
         """
         self._name = name
         self._instance = instance
+        self._runs_jobs = runs_jobs
         self._replica = replica
         self._runner = runner
         self._clock = clock
@@ -312,11 +315,13 @@ class Agent:
             return
         now = self._leader_now()
         me = self._replica.state.nodes.get(self._name)
+        # An ephemeral worker may vanish at any time, and what it has claimed is then lost.
+        ahead = 0.0 if me is not None and me.ephemeral_seconds else CLAIM_AHEAD_SECONDS
         early = {key: (run.due_at - now).total_seconds() for key, run in pending.items()}
         due = [
             key
             for key, run in pending.items()
-            if early[key] <= CLAIM_AHEAD_SECONDS
+            if early[key] <= ahead
             and not self._is_too_late(run, now)
             and not self._is_held(run)
             and not (me is not None and was_given_to_worker(run, me))
@@ -325,8 +330,8 @@ class Agent:
         may_claim = self._is_caught_up and not self._is_draining and not short_of
         if due and may_claim and self._claiming is None:
             self._claiming = self._spawn(self._claim(due[:CLAIMS]))
-        later = [seconds for seconds in early.values() if seconds > CLAIM_AHEAD_SECONDS]
-        waits = [min(later) - CLAIM_AHEAD_SECONDS] if later else []
+        later = [seconds for seconds in early.values() if seconds > ahead]
+        waits = [min(later) - ahead] if later else []
         if short_of:
             waits.append(PRESSURE_LOOK_SECONDS)
         if waits:
@@ -423,6 +428,9 @@ class Agent:
                 "cannot determine whether the script ran: the run was accepted before a reboot, "
                 "or by a copy of this node",
             )
+        if not self._runs_jobs:
+            detail = f"{self._name} is configured to run no jobs (run_jobs = false)"
+            return unstarted(key, RunState.FAILED, Reason.START_FAILED, self._leader_now(), detail)
         return await self._starter.start(key) or await self._follow(key)
 
     def _is_surely_unstarted(self, key: LogKey) -> bool:

@@ -148,12 +148,16 @@ def _health(health: Health) -> Iterator[Family]:
     )
 
 
+_UP = ("up", "draining")
+
+
 def _machines(nodes: list[NodeView]) -> Iterator[Family]:
-    names = [(node, {"name": node.name}) for node in nodes]
+    listed = (node for node in nodes if node.state in _UP or not node.ephemeral_seconds)
+    names = [(node, {"name": node.name}) for node in listed]
     yield gauges(
         "croncord_node_up",
-        "1 if the node is up or draining",
-        [(name, node.state in {"up", "draining"}) for node, name in names],
+        "1 if the node is up or draining; an ephemeral worker is listed only while it is",
+        [(name, node.state in _UP) for node, name in names],
     )
     yield gauges(
         "croncord_node_draining",
