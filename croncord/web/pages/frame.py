@@ -165,7 +165,7 @@ class Frame:
             "here": request.path_qs,
             "path": request.path,
             "query": request.query,
-            "note": unquote(request.cookies.get(NOTE, ""))[:400],
+            "note": unquote(request.cookies.get(NOTE, ""))[:3000],
             "croncord_version": croncord.__version__,
             "fmt": format,
             "job_fields": job_fields,

@@ -49,6 +49,7 @@ WRONG = [
     (["run", "kill", "r", "--grace", "x"], "is not a valid duration"),
     (["run", "logs"], "required: RUN"),
     (["run", "logs", "r", "--tail", "-1"], "'-1' is not a non-negative integer"),
+    (["node", "list", "--yse"], "unrecognized arguments: --yse"),
     (["node", "drain"], "specify either a node name or --label"),
     (["token", "create", "a", "--role", "root"], "invalid choice: 'root'"),
     (["user", "add"], "required: NAME"),

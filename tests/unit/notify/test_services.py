@@ -208,3 +208,20 @@ async def test_a_service_is_left_alone_for_as_long_as_it_asks(senders, headers, 
 )
 def test_the_service_of_an_address_is_known(url, kind):
     assert service_at(url) == kind
+
+
+@pytest.mark.parametrize(
+    ("kind", "markup"),
+    [
+        ("mattermost", "@ada"),
+        ("telegram", "@ada"),
+        ("mattermost", "<https://other.example|Open>"),
+        ("google-chat", "<https://other.example|Open>"),
+        ("opsgenie", "<a href='https://other.example'>Open</a>"),
+    ],
+)
+async def test_logs_and_names_cannot_mention_users_or_add_links(senders, kind, markup):
+    where = {"detail": markup} if kind == "opsgenie" else {"job": markup}
+    with service(kind) as there:
+        await senders.send(state(), channel(kind, there.url), delivery(**where))
+    assert f"{markup[0]}\u200b{markup[1:4]}" in there.shown[0]

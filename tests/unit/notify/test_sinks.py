@@ -27,6 +27,7 @@ from croncord.node.vault import SecretVault
 from croncord.notify import command, mail, webhook
 from croncord.notify.sinks import Senders
 from croncord.notify.webhook import DeliveryError
+from croncord.security_policy import SecurityPolicy
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 
@@ -382,3 +383,50 @@ async def test_a_command_that_fails_or_hangs_is_told_of(tmp_path, monkeypatch, t
         0
     ] == told
     sinks.close()
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "=?utf-8?q?a=0ABcc:_eve@example.org=0AX:?=",
+        "Zoë =?utf-8?b?CkJjYzogZXZlQGV4YW1wbGUub3Jn?= " + "long " * 20 + "name",
+        "plain " * 20 + "name",
+        "x" * 128,
+    ],
+)
+async def test_job_name_stays_text_in_the_subject(sinks, name):
+    with smtp_sink() as sink:
+        email = channel("email", to=("ops@example.com",))
+        await sinks.send(state(sink.port, security="none"), email, delivery("success", job=name))
+    ((_, _, message),) = sink.mails
+    assert message["Subject"] == f"CronCord: {name} succeeded"
+    assert "Bcc" not in message
+
+
+async def test_email_address_with_an_encoded_word_is_refused(sinks):
+    with smtp_sink() as sink:
+        email = channel("email", to=("=?utf-8?q?a=0ABcc:?=@example.com",))
+        with pytest.raises(DeliveryError, match="must not contain an encoded word"):
+            await sinks.send(state(sink.port, security="none"), email, delivery())
+    assert not sink.mails
+
+
+async def test_existing_channels_reach_only_allowed_hosts():
+    def senders(host):
+        policy = SecurityPolicy(notify_allowed_hosts=(host,))
+        return Senders(node="n1", vault=VAULT, commands={}, policy=policy)
+
+    restricted = senders("*.example.com")
+    with http_sink() as http, smtp_sink() as smtp:
+        settings = state(smtp.port, security="none")
+        for target in (
+            channel("webhook", http.url),
+            channel("slack", json.dumps({"url": http.url, "key": ""})),
+            channel("email", to=("ops@example.com",)),
+        ):
+            with pytest.raises(DeliveryError, match=r"127\.0\.0\.1 is not allowed"):
+                await restricted.send(settings, target, delivery())
+        assert not http.requests
+        assert not smtp.mails
+        await senders("127.0.0.1").send(settings, channel("webhook", http.url), delivery())
+        assert len(http.requests) == 1

@@ -15,8 +15,10 @@ from croncord.errors import (
     Unauthenticated,
 )
 from croncord.raft.solo import SoloReplica
+from croncord.security_policy import SecurityPolicy
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller
+from croncord.service.people import PeopleService
 from croncord.service.sessions import SESSION_SECONDS
 from croncord.service.state_client import StateClient
 from croncord.service.throttle import Throttled
@@ -447,7 +449,9 @@ async def test_a_token_that_may_only_read_changes_no_password(office):
 async def test_before_there_is_a_cluster_nobody_is_refused_for_good():
     replica = SoloReplica("n1")
     await replica.start()
-    access = AccessService(StateClient(replica, SystemClock()), None, None, "", lambda: "no leader")
+    state_client, policy = StateClient(replica, SystemClock()), SecurityPolicy()
+    people = PeopleService(state_client, policy)
+    access = AccessService(state_client, people, None, "", lambda: "no leader", policy=policy)
     for _ in range(9):  # and no wrong password is counted
         with pytest.raises(NotReady):
             await access.sign_in("ada", PASSWORD, "")

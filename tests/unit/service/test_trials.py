@@ -112,5 +112,6 @@ async def test_only_so_many_are_tried_at_once(office, monkeypatch):
     await start(office)
     with pytest.raises(Conflict, match="too many test runs: 2 are already active"):
         await start(office)
+    await office.services.trials.start(ADMIN, {"script": "true"})  # another caller's count
     await office.services.runs.kill(OPERATOR, first)
     await start(office)

@@ -219,7 +219,8 @@ async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(door):
         *("failure", "backup", run, "ops"),
         "pending",
     )
-    assert item["attempts"][0]["error"] == "no connection"
+    assert item["attempts"][0]["error"] == "delivery failed; admins can see the cause"
+    assert (await door.get(API))["items"][0]["attempts"][0]["error"] == "no connection"
     assert item["text"] == "backup failed (exit code 1)"
     assert (await door.get(f"{API}?job=backup&state=delivered"))["items"] == []
     body = {"name": "b", "grants": [{"role": "operator", "tags": ["team-b"]}]}
