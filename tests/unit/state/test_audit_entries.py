@@ -60,6 +60,7 @@ def test_an_entry_says_when_who_from_where_what_and_how_it_went():
         "job_id": "id-backup",
         "detail": "",
         "outcome": "",
+        "chain": msgspec.UNSET,
     }
 
 

@@ -55,6 +55,13 @@ async def test_a_file_of_any_name_is_downloaded_under_its_own(door, run, safe):
         assert answer.headers["Content-Disposition"] == f"attachment; filename*=UTF-8''{saved_as}"
 
 
+async def test_a_download_is_in_the_audit_log(door, run):
+    await door.ask("HEAD", f"/api/v1/runs/{run}/files/long", role="viewer")
+    await door.ask("GET", f"/api/v1/runs/{run}/files/page.html", role="viewer")
+    (entry,) = (await door.get("/api/v1/audit?action=run.download"))["items"]
+    assert entry["detail"] == "of job backup: artifact page.html of attempt 1"
+
+
 async def test_a_page_that_a_script_left_is_no_page_of_this_site(door, run):
     answer = await door.ask("GET", f"/api/v1/runs/{run}/files/page.html")
     assert await answer.read() == PAGE

@@ -7,6 +7,7 @@ import io
 import json
 import logging
 from datetime import datetime
+from urllib.parse import urlsplit
 
 import pytest
 from msgspec.structs import replace
@@ -79,7 +80,9 @@ async def test_repeated_pings_have_one_entry_for_each_result(door):
     body = {"name": "cron", "purpose": "report"}
     made = await (await door.ask("POST", "/api/v1/jobs/backup/addresses", json=body)).json()
     for event in ("start", "success", "success", "fail", "success"):
-        assert (await door.ask("POST", f"{made['path']}/{event}", role=None)).status < 300
+        assert (
+            await door.ask("POST", f"{urlsplit(made['url']).path}/{event}", role=None)
+        ).status < 300
     assert [(it.by, it.subject, it.detail) for it in entries(door, "job.ping")] == [
         ("address:cron", "job:backup", f"reported {result}") for result in ("success", "failure")
     ]
