@@ -13,8 +13,13 @@ from croncord.ports import Vault
 from croncord.service.state_client import error_of
 from croncord.state.commands import AnyCommand
 from croncord.state.port import Replica
-from croncord.state.worker_commands import ConfirmWorkerKey, IssueWorkerKey, ReportRetiredKey
-from croncord.state.workers_apply import identity_of
+from croncord.state.worker_commands import (
+    ConfirmWorkerKey,
+    IssueWorkerKey,
+    NoteClusterSecret,
+    ReportRetiredKey,
+)
+from croncord.state.workers_apply import identity_of, worker_policy
 from croncord.worker_messages import KEY_BYTES, KeyClaim, OwnKey, Revoked, revocation_of
 
 ROTATION_AGE: Final = timedelta(days=1)
@@ -115,6 +120,15 @@ class WorkerKeys:
                 ConfirmWorkerKey(
                     at=self._now(), by=_by(name), address=address, name=name, key=key_id
                 )
+            )
+
+    async def note_cluster_secret(self, name: str) -> None:
+        """Record that a worker with a key also has the current cluster secret, unless that is known."""
+        state, key_id = self._replica.state, self._vault.key_id
+        is_exposed = worker_policy(state).exposed_secret == key_id
+        if not (is_exposed and identity_of(state, name).had_cluster_secret):
+            await self._commit(
+                NoteClusterSecret(at=self._now(), by=_by(name), name=name, key_id=key_id)
             )
 
     async def next_key(self, name: str, replaces: str) -> OwnKey | None:

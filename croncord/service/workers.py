@@ -126,7 +126,8 @@ class WorkerDesk:
     ) -> None:
         """`ended_run` finds a row of the ledger, `leader_now` tells the time that counts.
 
-        `cipher` is called with the vault and a session key. `cluster_secrets` are all that are accepted.
+        `cipher` is called with the vault and a session key. `cluster_secrets` are all that are accepted,
+        the current one first.
         """
         self.name = name
         self.replica = replica
@@ -250,6 +251,12 @@ class ConnectedWorker:
             desk.note_refused(self._name, greeting.disk, self._peer.address)
             raise error
         await desk.keys.confirm(self._name, self._peer.key_id, self._peer.address)
+        if self._peer.key_id and any(map(self._proves, desk.cluster_secrets[:1])):
+            await desk.keys.note_cluster_secret(self._name)
+
+    def _proves(self, cluster_secret: bytes) -> bool:
+        proof = cluster_secret_proof(cluster_secret, self._peer.secret)
+        return hmac.compare_digest(proof, self._greeting.secret_proof)
 
     def _obstacle(self) -> CronCordError | None:
         """Return why this connection may not act as the worker, by this member's state."""
@@ -411,8 +418,7 @@ class ConnectedWorker:
         node = desk.replica.state.nodes.get(self._name)
         if node is None or node.requested_labels is None:
             return
-        proofs = (cluster_secret_proof(secret, peer.secret) for secret in desk.cluster_secrets)
-        has_proof = any(hmac.compare_digest(it, self._greeting.secret_proof) for it in proofs)
+        has_proof = any(map(self._proves, desk.cluster_secrets))
         if (has_proof or not peer.key_id) and not worker_policy(desk.replica.state).requires_keys:
             await desk.replica.propose(
                 AcceptLabels(

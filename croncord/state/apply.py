@@ -86,6 +86,7 @@ HANDLERS: MappingProxyType[type, Handler] = MappingProxyType(
         worker_commands.IssueWorkerKey: workers_apply.issue_worker_key,
         worker_commands.ConfirmWorkerKey: workers_apply.confirm_worker_key,
         worker_commands.ReportRetiredKey: workers_apply.report_retired_key,
+        worker_commands.NoteClusterSecret: workers_apply.note_cluster_secret,
         worker_commands.RequireWorkerKeys: workers_apply.require_worker_keys,
         worker_commands.AcceptLabels: workers_apply.accept_labels,
         worker_commands.ReserveNode: workers_apply.reserve_node,

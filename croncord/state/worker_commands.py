@@ -35,6 +35,15 @@ class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey
     key: str
 
 
+class NoteClusterSecret(Command, frozen=True, kw_only=True, tag="NoteClusterSecret"):
+    """Record that a worker with a key has also proved the cluster secret with that key id."""
+
+    needs_level = 4
+
+    name: Name
+    key_id: str
+
+
 class RequireWorkerKeys(Command, frozen=True, kw_only=True, tag="RequireWorkerKeys"):
     """Stop accepting the cluster secret from workers, or accept it again."""
 
@@ -74,6 +83,7 @@ WorkerCommand = (
     IssueWorkerKey
     | ConfirmWorkerKey
     | ReportRetiredKey
+    | NoteClusterSecret
     | RequireWorkerKeys
     | AcceptLabels
     | ReserveNode

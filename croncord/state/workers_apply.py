@@ -17,6 +17,7 @@ from croncord.state.worker_commands import (
     AcceptLabels,
     ConfirmWorkerKey,
     IssueWorkerKey,
+    NoteClusterSecret,
     ReportRetiredKey,
     RequireWorkerKeys,
     ReserveNode,
@@ -102,6 +103,16 @@ def report_retired_key(state: ClusterState, command: ReportRetiredKey) -> Outcom
         return Outcome(False)
     state.workers[command.name] = msgspec.structs.replace(identity, retired=None)
     return Outcome(True)
+
+
+def note_cluster_secret(state: ClusterState, command: NoteClusterSecret) -> Outcome:
+    """Remember that a worker has had the cluster secret, also for after its removal."""
+    identity = state.workers.get(command.name)
+    if identity is None:
+        return _unknown(command.name)
+    state.workers[command.name] = msgspec.structs.replace(identity, had_cluster_secret=True)
+    note_exposed_secret(state, command.key_id)
+    return Outcome(None)
 
 
 def require_worker_keys(state: ClusterState, command: RequireWorkerKeys) -> Outcome:

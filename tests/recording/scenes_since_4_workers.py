@@ -19,6 +19,7 @@ from croncord.state.worker_commands import (
     AcceptLabels,
     ConfirmWorkerKey,
     IssueWorkerKey,
+    NoteClusterSecret,
     ReportRetiredKey,
     RequireWorkerKeys,
     ReserveNode,
@@ -99,6 +100,7 @@ def a_worker_exchanges_the_cluster_secret_for_keys() -> Scene:
         cluster.do(ConfirmWorkerKey, name="w1", key=key_id)
     resealed = Resealed(name=seal_name("w1", "k2"), old=b"encrypted", new=b"again")
     cluster.do(Reseal, key_id="s2", values=(resealed,))
+    cluster.do(NoteClusterSecret, name="w1", key_id="s2")
     cluster.do(ReportRetiredKey, name="w1", key="k1")
     cluster.do(RequireWorkerKeys, is_required=True)
     admit(cluster, "w2", "")

@@ -33,6 +33,7 @@ from croncord.state.worker_commands import (
     AcceptLabels,
     ConfirmWorkerKey,
     IssueWorkerKey,
+    NoteClusterSecret,
     ReportRetiredKey,
     RequireWorkerKeys,
     ReserveNode,
@@ -288,6 +289,14 @@ def test_rotation_retires_the_old_key_and_its_use_is_reported_once(pool):
     assert not worker_policy(pool.state).exposed_secret
 
 
+def test_cluster_secret_that_a_worker_proves_later_is_remembered_after_its_removal(pool):
+    pool.join()
+    pool.apply(NoteClusterSecret, name="w1", key_id="s2")
+    pool.apply(RemoveNode, name="w1")
+    assert pool.state.removed["disk of w1"].had_cluster_secret
+    assert worker_policy(pool.state).exposed_secret == "s2"
+
+
 def test_outcomes_survive_encoding_for_repeated_commands(pool):
     pool.join()
     for outcome in (
@@ -410,6 +419,7 @@ def test_many_removed_workers_do_not_lift_the_ban_of_a_member(pool, monkeypatch)
     [
         IssueWorkerKey(at=NOON, name="nope", key=key("k")),
         ConfirmWorkerKey(at=NOON, name="nope", key="k"),
+        NoteClusterSecret(at=NOON, name="nope", key_id="s1"),
         AcceptLabels(at=NOON, name="nope", labels={}),
         ReserveNode(at=NOON, name="nope", only_for=()),
         TakeIdentity(at=NOON, name="nope", instance="i"),
