@@ -62,6 +62,8 @@ def test_a_dead_machine_is_replaced_under_its_old_name_and_its_old_disk_is_refus
 
     replacement = growing.machine("n3")
     growing.give(replacement, growing.make_token()["token"])
+    assert "croncord cluster join-token --name n3" in start_in_vain(replacement)
+    growing.give(replacement, growing.make_token(name="n3")["token"])
     growing.take(replacement)  # it was not even removed: it is new until it has caught up
     growing.wait_voters("n1", "n2", "n3")
     growing["n1"].kill()

@@ -43,6 +43,7 @@ ROWS = (
         GET /metrics
         GET /api/v1/cluster
         GET /api/v1/cluster/label-limits
+        GET /api/v1/cluster/node-keys
         GET /api/v1/nodes
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
@@ -163,6 +164,12 @@ ROWS = (
         POST /api/v1/cluster/backup
         GET /api/v1/audit/verify
         POST /api/v1/cluster/join-token
+        GET /api/v1/cluster/join-tokens
+        DELETE /api/v1/cluster/join-tokens/{id}
+        PUT /api/v1/cluster/node-keys
+        POST /api/v1/nodes/{name}/accept
+        PUT /api/v1/nodes/{name}/reservation
+        GET /api/v1/nodes/{name}/secrets
         DELETE /api/v1/nodes/{name}
         POST /api/v1/nodes/{name}/drain
         POST /api/v1/nodes/{name}/undrain

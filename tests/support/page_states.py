@@ -136,7 +136,10 @@ STATES = {
         "/nodes?q=n | press Drain all",
         "/nodes?group=version",
         "/nodes?label=rack",
+        "/nodes | worker w1 | go /nodes | see Labels waiting for acceptance",
+        "/nodes | worker w1 | go /nodes | press Accept labels: w1",
     ],
+    "GET /nodes/{name}/secrets": ["/nodes | press Remove: n2 | press Secrets that n2 has received"],
     "GET /cluster": [
         "/cluster",
         "/cluster | press Pause",

@@ -7,6 +7,7 @@ from browser_window import expect, window
 from cut_replica import Cut
 from page_visitor import serving
 from sample_services import ADMIN, PASSWORD, Office, fast_directory
+from sample_workers import introduce, join
 from waiting import eventually
 
 from croncord.state.notify_commands import SetPublicUrl
@@ -117,6 +118,13 @@ class Player:
         """Somebody else saves the job meanwhile."""
         name = what.removeprefix("save ")
         await self.office.services.jobs.patch(ADMIN, name, {"description": "theirs"})
+
+    async def _worker(self, name):
+        """Have a worker with a reusable join token, whose changed labels wait for acceptance."""
+        if name not in self.office.replica.state.nodes:
+            terms = {"labels": {"team": "a"}, "only_for": ["team-a"], "ephemeral_seconds": 300}
+            await join(self.office, name, reusable=True, **terms)
+        await introduce(self.office, name, team="b")
 
     async def _level(self, level):
         """Have the cluster in the middle of an upgrade, or behind it."""

@@ -66,3 +66,10 @@ def report_secret_file(office, name):
     """Have a worker report that it can read the cluster secret."""
     own = msgspec.structs.replace(vitals(name, office.clock.now()), has_cluster_secret=True)
     office.node_reports = (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
+
+
+async def send_secret(office, name, secret):
+    """Start a run with that secret on a worker."""
+    await office.services.secrets.put(ADMIN, secret, {"value": "long enough"})
+    job = await office.job(f"job {len(office.replica.state.jobs)}", secrets=[secret])
+    await office.launch((await office.run(job["name"]))["id"], node=name)

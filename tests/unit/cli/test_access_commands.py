@@ -107,7 +107,13 @@ def test_secrets_are_sealed_with_the_present_cluster_secret(croncord, node, tmp_
     status, out, _ = croncord("secret", "reseal")
     assert (status, out.splitlines()[1]) == (1, "Cannot decrypt TOKEN. Set its value again.")
     report = json.loads(croncord("secret", "reseal", "--json")[1])
-    assert report == {"resealed": 0, "current": 0, "unreadable": ["TOKEN"]}
+    assert report == {
+        "resealed": 0,
+        "current": 0,
+        "unreadable": ["TOKEN"],
+        "resealed_worker_keys": 0,
+        "unreadable_workers": [],
+    }
 
 
 def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path):

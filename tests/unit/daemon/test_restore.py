@@ -6,6 +6,7 @@ import socket
 
 import pytest
 from sample_services import ADMIN, OPERATOR, Office, fast_directory
+from sample_workers import join, send_secret
 
 from croncord.__main__ import main
 from croncord.daemon.data_dir import DataDir
@@ -33,7 +34,7 @@ def here():
         yield path
 
 
-async def taken(path, *, output=True, secret=False):
+async def taken(path, *, output=True, secret=False, worker=False):
     """Take a backup of an office with a user, two jobs, two runs that ended and one that runs."""
     (path / "office").mkdir()
     office = await Office.open(path / "office")
@@ -42,6 +43,9 @@ async def taken(path, *, output=True, secret=False):
     await office.job("report")
     if secret:
         await office.services.secrets.put(ADMIN, "DB_PASSWORD", {"value": "hunter22"})
+    if worker:
+        await join(office, "w1", reusable=True)
+        await send_secret(office, "w1", "API_KEY")
     done = await office.ran("backup", b"one\n", b"two\n")
     await office.ran("report", b"failed\n", state="failed")
     running = await office.run("report")
@@ -206,6 +210,22 @@ async def test_a_cluster_whose_secret_is_lost_is_restored_without_secrets_when_a
     file, *_ = await taken(here, secret=True)
     assert await _in_thread(restore, here, file, "--without-secrets", "--json") == 0
     assert json.loads(capsys.readouterr().out)["secrets_readable"] is False
+
+
+async def test_workers_must_join_again_and_their_secrets_are_remembered(here, capsys):
+    file, before, *_ = await taken(here, worker=True)
+    other = here / "other"
+    other.write_text(OTHER)
+    other.chmod(0o600)
+    words = ["--secret-file", str(other), "--old-secret-file", str(here / "secret")]
+    assert await _in_thread(restore, here, file, *words) == 0
+    assert "1 worker must join again" in capsys.readouterr().err
+    _, state = installed(here)
+    assert not state.workers
+    assert not state.join_tokens
+    record = state.removed["disk of w1"]
+    assert record.secrets == ("API_KEY",)
+    assert list(record.revocations) == [before.workers["w1"].current.id]
 
 
 def _value(state, cluster_secret):

@@ -10,6 +10,7 @@ import pytest
 from jsonschema import Draft202012Validator
 from left_files import leave
 from sample_services import ADMIN, OPERATOR, PASSWORD
+from sample_workers import introduce, join
 
 from croncord.ports import LogKey
 from croncord.service.job_addresses import Started
@@ -50,6 +51,9 @@ WORKS = {
     ("POST", "/api/v1/cluster/transfer-leader"): ({}, 409),
     ("POST", "/api/v1/nodes/{name}/freeze"): ({"json": {"seconds": 5}}, 503),
     ("POST", "/api/v1/cluster/join-token"): ({"json": {"uses": 2}}, 201),
+    ("PUT", "/api/v1/cluster/node-keys"): ({"json": {"required": True}}, 200),
+    ("POST", "/api/v1/nodes/{name}/accept"): ({"json": {"labels": {"team": "b"}}}, 200),
+    ("PUT", "/api/v1/nodes/{name}/reservation"): ({"json": {"only_for": ["team-a"]}}, 200),
     ("PUT", "/api/v1/cluster/label-limits"): ({"json": {"limits": {"disk=n1": 2}}}, 200),
     ("PUT", "/api/v1/nodes/{name}/log-level"): ({"json": {"level": "debug"}}, 200),
     ("POST", "/api/v1/jobs/{job}/addresses"): ({"json": {"name": "gitlab"}}, 201),
@@ -127,6 +131,9 @@ async def address(door, endpoint):
         files = await leave(door.office.logs, LogKey(run, 1), {"sub/report": b"1"})
         await door.office.finish(run, files=files)
     name = "zed" if "/users/" in endpoint.path else "n2"
+    if "/join-tokens" in endpoint.path or endpoint.path.endswith("/accept"):
+        name, token = "w1", {"id": await join(door.office, "w1")}
+        await introduce(door.office, "w1", team="b")
     return endpoint.path.format(
         job="backup",
         run=run,

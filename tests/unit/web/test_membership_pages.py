@@ -1,4 +1,9 @@
+import html
+import re
+
 from page_visitor import check_html
+from sample_services import ADMIN
+from sample_workers import introduce, join, send_secret
 
 
 async def test_an_admin_gets_the_command_for_a_new_machine_once(visitor):
@@ -30,3 +35,48 @@ async def test_nobody_else_adds_or_removes_machines(visitor, office):
     for path in ("/nodes/n2/remove", "/cluster/join-token"):
         assert (await visitor.post(path)).status == 403
     assert len(office.replica.state.nodes) == 2
+
+
+async def test_nodes_page_shows_a_worker_and_accepts_exactly_the_shown_labels(visitor, office):
+    await join(office, "w1", labels={"team": "a"}, only_for=["team-a"], ephemeral_seconds=300)
+    await introduce(office, "w1", team='"<b>')
+    await introduce(office, "old")
+    await visitor.sign_in()
+    page = await visitor.text("/nodes")
+    check_html(page)
+    for text in ("key issued", "only for team-a", "ephemeral", "uses the cluster secret"):
+        assert text in page
+    assert '"<b>' not in page
+    shown = html.unescape(re.search('name="shown" value="([^"]*)"', page)[1])
+    await introduce(office, "w1", team="c")
+    assert (await visitor.post("/nodes/w1/accept", shown=shown)).status == 409
+    assert (await visitor.post("/nodes/w1/accept", shown="{")).status == 400
+    await introduce(office, "w1", team='"<b>')
+    assert (await visitor.post("/nodes/w1/accept", shown=shown)).status == 303
+    assert office.replica.state.nodes["w1"].labels == {"team": '"<b>'}
+
+
+async def test_removal_revokes_the_token_and_shows_the_received_secrets(visitor, office):
+    token_id = await join(office, "w1", reusable=True)
+    await send_secret(office, "w1", "DB_PASSWORD")
+    await visitor.sign_in()
+    assert token_id in await visitor.text("/nodes")
+    answer = await visitor.post("/nodes/w1/remove", force="on", revoke_token="on")
+    page = await visitor.text(answer.headers["Location"])
+    check_html(page)
+    assert "DB_PASSWORD" in page
+    assert not office.replica.state.join_tokens
+
+
+async def test_only_admins_see_join_tokens_and_received_secrets(visitor, office):
+    token_id = await join(office, "w1", reusable=True)
+    await send_secret(office, "w1", "DB_PASSWORD")
+    await office.services.membership.remove(ADMIN, "w1", force=True)
+    await visitor.sign_in("operator")
+    for path in ("/nodes", "/cluster", "/audit"):
+        page = await visitor.text(path)
+        assert token_id not in page
+        assert "DB_PASSWORD" not in page
+    assert (await visitor.get("/nodes/w1/secrets")).status == 403
+    for path in (f"/join-tokens/{token_id}/revoke", "/nodes/n2/accept"):
+        assert (await visitor.post(path)).status == 403
