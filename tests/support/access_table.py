@@ -187,6 +187,7 @@ ROWS = (
         POST /api/v1/tokens
         POST /api/v1/tokens/{id}/rotate
         DELETE /api/v1/tokens/{id}
+        GET /api/v1/credentials
         GET /api/v1/users
         POST /api/v1/users
         PATCH /api/v1/users/{name}
