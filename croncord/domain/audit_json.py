@@ -62,4 +62,5 @@ def parse_entry(line: bytes) -> AuditEntry:
         raise ValueError("times must be in UTC")
     link = ChainLink(**msgspec.structs.asdict(read.chain)) if read.chain else msgspec.UNSET
     outcome = "" if read.outcome == DONE else read.outcome
-    return AuditEntry(**msgspec.structs.asdict(read) | {"outcome": outcome, "chain": link})
+    fields: dict[str, Any] = {**msgspec.structs.asdict(read), "outcome": outcome, "chain": link}
+    return AuditEntry(**fields)
