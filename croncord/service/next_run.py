@@ -116,21 +116,29 @@ def _idle(job: Job, now: datetime) -> Step:
             text=f"The leader is processing the run scheduled for {when(due)}.",
             rule="schedule",
         )
-    if job.spec.after:
-        names = ", ".join(dict.fromkeys(dependency.job for dependency in job.spec.after))
-        if job.spec.after_mode == "all":
-            return _plain(
-                f"The job runs after all of its upstream jobs ({names}) have finished in the same "
-                "workflow.",
-                "after",
-            )
-        return _plain(f"The job runs after an upstream job ({names}) finishes.", "after")
+    if job.spec.after or job.rights.suspended:
+        return _plain(_dependency_text(job), "after")
     if job.spec.schedule == ("@manual",):
         return _plain(
             "The job has no schedule. It runs only when a user, a webhook or an upstream job starts it.",
             "schedule",
         )
     return _plain("The schedule has no future run times.", "schedule")
+
+
+def _dependency_text(job: Job) -> str:
+    if job.rights.suspended:
+        return (
+            "A dependency of the job is suspended, because the upstream job was deleted or moved "
+            "to another team. That job no longer starts this one."
+        )
+    names = ", ".join(dict.fromkeys(dependency.job for dependency in job.spec.after))
+    if job.spec.after_mode == "all":
+        return (
+            f"The job runs after all of its upstream jobs ({names}) have finished in the same "
+            "workflow."
+        )
+    return f"The job runs after an upstream job ({names}) finishes."
 
 
 def _plain(text: str, rule: str | None = None) -> Step:

@@ -225,7 +225,7 @@ def _credentials(node):
         "operator": {"role": "operator"},
         "viewer": {"role": "viewer"},
         "reader": {"role": "admin", "scopes": ["read"]},
-        "team-a": {"grants": [{"role": "operator", "tags": ["team-a"]}]},
+        "team-a": {"grants": [{"role": "operator", "tags": ["team-a"], "run_as": ["*"]}]},
         "revoked": {"role": "admin"},
     }.items():
         made[caller] = node.post("/api/v1/tokens", {"name": caller, **fields})
