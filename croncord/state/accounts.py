@@ -3,12 +3,10 @@
 
 from datetime import datetime
 
+from croncord.domain.audit import ADMIN_TOKEN_ACTOR
 from croncord.domain.credentials import Token, User
 from croncord.domain.model import Job
 from croncord.state.state import ClusterState
-
-_LOCAL_ADMIN = "token:admin"
-"""The nodes' local admin tokens, which are not in the replicated state."""
 
 
 def find_account(state: ClusterState, name: str) -> User | Token | None:
@@ -50,7 +48,7 @@ def lost_permission(
     state: ClusterState, name: str, job: Job, *, since: datetime, now: datetime
 ) -> str:
     """Say why an account that could run a job at `since` no longer can; empty if it still can."""
-    if name == _LOCAL_ADMIN or not name.startswith(("user:", "token:")):
+    if name == ADMIN_TOKEN_ACTOR or not name.startswith(("user:", "token:")):
         return ""
     account = find_account(state, name)
     if account is None or account.created_at > since:

@@ -84,7 +84,7 @@ ROWS = (
         """,
     ),
     Row(
-        "Start, pause, resume and backfill a job; manage its webhooks and ping URLs; kill, rerun, approve and resolve its runs",
+        "Start, pause, resume and backfill a job; manage its webhooks; list and revoke its ping URLs; kill, rerun, reject and resolve its runs",
         "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
         """
         POST /api/v1/jobs/{job}/pause
@@ -95,13 +95,17 @@ ROWS = (
         POST /api/v1/runs/{run}/kill
         POST /api/v1/runs/{run}/rerun
         POST /api/v1/runs/{run}/continue
-        POST /api/v1/runs/{run}/approve
         POST /api/v1/runs/{run}/refuse
         POST /api/v1/runs/{run}/resolve
         GET /api/v1/jobs/{job}/addresses
         POST /api/v1/jobs/{job}/addresses
         DELETE /api/v1/jobs/{job}/addresses/{address}
         """,
+    ),
+    Row(
+        "Approve a run",
+        "– ✓ ✓ – ✓/404 ✓/– – – – –",
+        "POST /api/v1/runs/{run}/approve",
     ),
     Row(
         "Edit and delete a job",
