@@ -9,7 +9,7 @@ import sys
 from typing import NamedTuple
 
 TEAM_VIEWER = [{"role": "viewer", "tags": ["team-a"]}]
-TEAM_OPERATOR = [{"role": "operator", "tags": ["team-a"]}]
+TEAM_OPERATOR = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"]}]
 CALLERS = {
     # grants, or None and the role; scopes
     "viewer": (None, "viewer", []),
