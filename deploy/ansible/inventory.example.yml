@@ -10,6 +10,10 @@ croncord:
       ansible_host: 192.0.2.13      # the address that Ansible connects to
       croncord_address: 10.0.0.13   # the address that the other members connect to
       croncord_labels: {site: south, gpu: "yes"}
+    # A host that only runs jobs, reserved for the jobs that have the tag billing:
+    # billing1.example.net:
+    #   croncord_role: worker
+    #   croncord_only_for: [billing]
   vars:
     croncord_http_port: 8470
     croncord_raft_port: 8471

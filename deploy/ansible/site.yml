@@ -72,3 +72,28 @@
       ansible.builtin.import_role:
         name: croncord
         tasks_from: rolling
+
+- name: Remove the cluster secret from workers that have exchanged it for a key, in batches
+  hosts: "{{ groups.croncord_working_with_secret | default([]) }}"
+  become: true
+  gather_facts: false
+  order: sorted
+  serial: "{{ croncord_batch | default(hostvars[croncord_one].croncord_batch) | default([1, '10%']) }}"
+  any_errors_fatal: true
+  vars:
+    croncord_one: "{{ (groups.croncord_working | default(groups[croncord_group | default('croncord')])) | first }}"
+  tasks:
+    - name: Complete the key exchange
+      ansible.builtin.import_role:
+        name: croncord
+        tasks_from: key_exchange
+
+- name: Apply labels, reservations and the key requirement
+  hosts: croncord_taking_part
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Apply the inventory's node settings to the cluster
+      ansible.builtin.import_role:
+        name: croncord
+        tasks_from: policy

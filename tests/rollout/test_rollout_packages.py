@@ -88,6 +88,9 @@ def test_workers_join_once_they_are_in_the_inventory(cluster, play, package):
     assert cluster.wait_run(cluster.hosts[0], run)["state"] == "succeeded"
     admin = "ls /etc/croncord/bootstrap-token /var/lib/croncord/admin.token 2>/dev/null || true"
     assert cluster.ssh(cluster.hosts[3], admin) == ""
+    assert {nodes(cluster)[name]["credential"] for name in WORKERS} == {"key"}
+    files = cluster.ssh(cluster.hosts[3], "ls /etc/croncord").split()
+    assert not {"secret", "cert.pem", "key.pem"}.intersection(files)
 
 
 def test_an_upgrade_stops_at_the_first_worker_that_does_not_come_back(cluster, play, next_package):

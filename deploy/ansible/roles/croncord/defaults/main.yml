@@ -28,14 +28,19 @@ croncord_labels: {}           # node labels that jobs can target, for example {r
 croncord_role: auto           # auto, voter, observer, or worker (a node that only runs jobs)
 croncord_node_role: "{{ croncord_role }}"  # older name of croncord_role
 croncord_max_runs: 0          # maximum number of concurrent runs on this host; 0 means no limit
+croncord_run_jobs: true       # false: this member runs no jobs; workers ignore it
+croncord_only_for: null       # reserve the node for jobs with one of these tags; [] ends a reservation, null leaves it
 croncord_log_level: info
 croncord_log_format: text
+croncord_log_audit_entries: false  # members write each audit log entry to the journal as a JSON line
 
 # Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: the first playbook
 # run then generates them, and later runs read them from the hosts.
 croncord_secret: ""
 croncord_accept_secret: ""    # second cluster secret that the node accepts during a secret rotation
 croncord_bootstrap_token: ""
+# true: refuse workers that authenticate with the cluster secret. false: accept them. Empty: leave it unchanged.
+croncord_require_node_keys: ""
 # File on the control node where the admin token is saved. If empty, the token is not saved.
 croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/croncord-admin.token' }}"
 
@@ -43,6 +48,13 @@ croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/cronc
 # for example {issuer: "https://sso.example.com", client_id: croncord, group: ["ops=admin"]}.
 croncord_oidc: {}
 croncord_oidc_client_secret: ""  # store this in a vault
+
+# Security policy of the members. See docs/configuration.md.
+croncord_password_sign_in: true    # false: users sign in only with single sign-on
+croncord_token_max_age_days: 0     # maximum age of API tokens; 0 means no limit
+croncord_webhook_rate_limit: null  # null: CronCord's default
+croncord_ping_rate_limit: null     # null: CronCord's default
+croncord_notify_allowed_hosts: []  # hosts that notification channels may use; empty allows all
 
 # TLS for the web UI, the HTTP API and traffic between nodes.
 croncord_tls: true

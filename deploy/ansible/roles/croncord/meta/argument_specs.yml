@@ -19,10 +19,19 @@ argument_specs:
       croncord_role: {type: str, choices: [auto, voter, observer, worker], description: "Role of the node in the cluster"}
       croncord_node_role: {type: str, choices: [auto, voter, observer, worker], description: "Older name of croncord_role"}
       croncord_max_runs: {type: int, description: "Maximum number of concurrent runs on this host; 0 means no limit"}
+      croncord_run_jobs: {type: bool, description: "Whether this member runs jobs"}
+      croncord_only_for: {type: list, elements: str, description: "Tags of the jobs that the node is reserved for"}
+      croncord_require_node_keys: {type: str, description: "Whether workers that use the cluster secret are refused"}
+      croncord_log_audit_entries: {type: bool, description: "Whether members write audit log entries to the journal"}
       croncord_log_level: {type: str, choices: [debug, info, warning, error], description: "Log level"}
       croncord_log_format: {type: str, choices: [text, json], description: "Log format"}
       croncord_oidc: {type: dict, description: "OpenID Connect settings, without the oidc_ prefix"}
       croncord_oidc_client_secret: {type: str, description: "OpenID Connect client secret"}
+      croncord_password_sign_in: {type: bool, description: "Whether users can sign in with a password"}
+      croncord_token_max_age_days: {type: int, description: "Maximum age of API tokens in days; 0 means no limit"}
+      croncord_webhook_rate_limit: {type: int, description: "Rate limit of each webhook"}
+      croncord_ping_rate_limit: {type: int, description: "Rate limit of each ping URL"}
+      croncord_notify_allowed_hosts: {type: list, elements: str, description: "Hosts that notification channels may use"}
       croncord_tls: {type: bool, description: "Whether the web UI, the HTTP API and traffic between nodes use TLS"}
       croncord_tls_mode: {type: str, choices: [require, allow], description: "Use allow while you enable or disable TLS"}
       croncord_tls_dir: {type: path, description: "Directory of the certificate authority (CA) on the control node"}

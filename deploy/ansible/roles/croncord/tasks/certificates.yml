@@ -1,7 +1,7 @@
 ---
 # The cluster has one CA, stored on the control node or in a vault. Each host's key and certificate are generated
 # on the control node and stored on the host. They are replaced only when the certificate no longer matches the
-# host or expires within croncord_tls_renew_days.
+# host or expires within croncord_tls_renew_days. A worker that has its own key gets only the CA certificate.
 - name: Read the host's current certificates
   ansible.builtin.slurp:
     src: "{{ item }}"
@@ -69,8 +69,9 @@
   no_log: true
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
-  # Check mode does not create the CA.
-  when: croncord_chosen_ca_cert | length > 0
+  when:
+    - croncord_chosen_ca_cert | length > 0  # check mode does not create the CA
+    - croncord_gets_secret
 
 - name: Write the CA certificate
   ansible.builtin.copy:

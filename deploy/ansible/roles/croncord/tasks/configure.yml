@@ -48,7 +48,7 @@
   ansible.builtin.file:
     path: "{{ croncord_accept_secret_file }}"
     state: absent
-  when: croncord_accept_secret | length == 0
+  when: croncord_has_secret and croncord_accept_secret | length == 0
 
 - name: Remove the admin token and the OpenID Connect client secret from workers
   ansible.builtin.file:

@@ -7,3 +7,4 @@
     owner: root
     group: root
     mode: "0644"
+  diff: false  # an interrupted run may have left a join token in the file

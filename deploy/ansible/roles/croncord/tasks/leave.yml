@@ -47,6 +47,11 @@
       delay: 5
       changed_when: true
       when: croncord_drained.rc == 0
+
+    - name: Show the secrets that the worker had received
+      ansible.builtin.debug:
+        msg: "{{ croncord_left.stdout_lines }}"
+      when: croncord_is_worker and croncord_drained.rc == 0
   rescue:
     - name: Undrain the node
       ansible.builtin.command:

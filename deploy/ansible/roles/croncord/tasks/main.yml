@@ -17,24 +17,15 @@
 - name: Prepare the release
   ansible.builtin.include_tasks: release.yml
 
-- name: Set up the cluster secret and the first admin token
-  ansible.builtin.include_tasks: secrets.yml
+- name: Create the configuration directory
+  ansible.builtin.file:
+    path: "{{ croncord_config_dir }}"
+    state: directory
+    owner: root
+    group: "{{ croncord_account if croncord_is_packaged else 'root' }}"
+    mode: "0755"
 
-- name: Set up the TLS certificates
-  ansible.builtin.include_tasks: certificates.yml
-  when: croncord_tls | bool
-
-- name: Write the configuration
-  ansible.builtin.include_tasks: configure.yml
-
-- name: Check whether the node is ready and up to date
-  ansible.builtin.include_tasks: state.yml
-
-# rolling.yml restarts ready members one at a time. Members that are not ready are started here, all at once: this
-# cannot cause downtime, and a new cluster has no quorum until most of its members run. Workers are started later.
-- name: Start members that are not ready
-  ansible.builtin.include_tasks: activate.yml
-  when:
-    - croncord_is_stale
-    - not croncord_is_ready
-    - not croncord_is_worker
+# rolling.yml configures and starts the workers, after the members are ready.
+- name: Set up a member
+  ansible.builtin.include_tasks: member.yml
+  when: not croncord_is_worker

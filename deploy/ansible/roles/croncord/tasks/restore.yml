@@ -96,14 +96,36 @@
   ansible.builtin.include_tasks: ready.yml
   when: inventory_hostname == croncord_first
 
-- name: Start the other hosts with empty data directories
+- name: Start the other members with empty data directories
   ansible.builtin.systemd_service:
     name: croncord.service
     state: started
-  when: inventory_hostname != croncord_first
+  when: inventory_hostname != croncord_first and not croncord_is_worker
 
-- name: Wait until all nodes are ready
+- name: Wait until all members are ready
   ansible.builtin.include_tasks: ready.yml
+  when: not croncord_is_worker
+
+- name: Join the workers to the restored cluster
+  when: croncord_is_worker
+  block:
+    - name: Find a member
+      ansible.builtin.include_tasks: contact.yml
+
+    - name: Create a join token
+      ansible.builtin.include_tasks: join_token.yml
+      when: croncord_credentials.has_worker_keys | bool
+
+    - name: Start the workers with empty data directories
+      ansible.builtin.systemd_service:
+        name: croncord.service
+        state: started
+
+    - name: Wait until the workers are connected
+      ansible.builtin.include_tasks: ready.yml
+
+    - name: Clean up after joining
+      ansible.builtin.include_tasks: joined.yml
 
 - name: Remove the copy of the backup
   ansible.builtin.file:

@@ -1,5 +1,9 @@
 ---
 # Restarts one host during a rolling restart. Use it with `serial: 1` and the leader last.
+- name: Set up a worker
+  ansible.builtin.include_tasks: worker.yml
+  when: croncord_is_worker
+
 - name: Check whether the node is ready and up to date
   ansible.builtin.include_tasks: state.yml
 
@@ -50,9 +54,25 @@
     - name: Wait until the node is ready
       ansible.builtin.include_tasks: ready.yml
 
+- name: Clean up after joining
+  ansible.builtin.include_tasks: joined.yml
+  when: croncord_needs_token
+
+- name: Delete the cluster secret and the certificate from a worker that has its own key
+  croncord_secret_cleanup:
+    config_dir: "{{ croncord_config_dir }}"
+    data_dir: "{{ croncord_data_dir }}"
+  when: not croncord_has_secret
+
+- name: Group the workers that still have the cluster secret
+  ansible.builtin.group_by:
+    key: croncord_working_with_secret
+  changed_when: false
+  when: croncord_is_worker and croncord_has_secret
+
 - name: Apply croncord_hold_level
   ansible.builtin.include_tasks: level.yml
-  when: croncord_hold_level | string | length > 0
+  when: croncord_hold_level | string | length > 0 and not croncord_is_worker
 
 - name: Remove old releases
   ansible.builtin.include_tasks: tidy.yml

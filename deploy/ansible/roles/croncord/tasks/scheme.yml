@@ -13,7 +13,7 @@
     croncord_is_new: "{{ croncord_present_config.content is not defined }}"
   vars:
     croncord_settings: "{{ croncord_present_config.content | default('') | b64decode }}"
-    croncord_no_tls: "{{ croncord_settings is not search('(?m)^tls_cert = ') }}"
+    croncord_no_tls: "{{ croncord_settings is not search('(?m)^tls_ca = ') }}"
     croncord_allows: "{{ croncord_settings is search('(?m)^tls_mode = \"allow\"') }}"
 
 - name: Choose HTTP or HTTPS for requests to the node

@@ -17,10 +17,12 @@
     croncord_own_accepted: "{{ croncord_present.results[2].content | default('') | b64decode | trim }}"
   no_log: true
 
-- name: Collect the secrets of all hosts
+- name: Collect the secrets of all members
   ansible.builtin.set_fact:
-    croncord_known_secrets: "{{ ansible_play_hosts | map('extract', hostvars, 'croncord_own_secret') | select | unique }}"
-    croncord_known_tokens: "{{ ansible_play_hosts | map('extract', hostvars, 'croncord_own_bootstrap') | select | unique }}"
+    croncord_known_secrets: "{{ croncord_present_members | map('extract', hostvars, 'croncord_own_secret') | select | unique }}"
+    croncord_known_tokens: "{{ croncord_present_members | map('extract', hostvars, 'croncord_own_bootstrap') | select | unique }}"
+  vars:
+    croncord_present_members: "{{ ansible_play_hosts | reject('in', croncord_workers) | list }}"
   no_log: true
 
 - name: Check that the cluster secret is unambiguous
@@ -50,7 +52,7 @@
   ansible.builtin.assert:
     that: croncord_members | difference(ansible_play_hosts) | length == 0
     fail_msg: >-
-      No host in this play has a cluster secret, and a new one is generated only when all members are present
+      No member in this play has a cluster secret, and a new one is generated only when all members are present
       (missing: {{ croncord_members | difference(ansible_play_hosts) | join(', ') }}). Run the playbook on all
       hosts, or set croncord_secret.
     quiet: true
@@ -68,36 +70,8 @@
   run_once: true
   no_log: true
 
-- name: Create the configuration directory
-  ansible.builtin.file:
-    path: "{{ croncord_config_dir }}"
-    state: directory
-    owner: root
-    group: "{{ croncord_account if croncord_is_packaged else 'root' }}"
-    mode: "0755"
-
-- name: Write the cluster secret
-  ansible.builtin.copy:
-    content: "{{ croncord_chosen_secret }}\n"
-    dest: "{{ croncord_secret_file }}"
-    owner: "{{ croncord_owner }}"
-    group: root
-    mode: "0600"
-  register: croncord_secret_written
-  diff: false
-  no_log: true
-
-- name: Write the second cluster secret
-  ansible.builtin.copy:
-    content: "{{ croncord_accept_secret }}\n"
-    dest: "{{ croncord_accept_secret_file }}"
-    owner: "{{ croncord_owner }}"
-    group: root
-    mode: "0600"
-  register: croncord_accepted_written
-  diff: false
-  no_log: true
-  when: croncord_accept_secret | length > 0
+- name: Write the cluster secrets
+  ansible.builtin.include_tasks: secret_files.yml
 
 - name: Write the first admin token
   ansible.builtin.copy:
@@ -108,7 +82,6 @@
     mode: "0600"
   diff: false
   no_log: true
-  when: not croncord_is_worker
 
 - name: Save the admin token on the control node
   ansible.builtin.copy:

@@ -46,6 +46,7 @@
     croncord_is_stale: >-
       {{ 'ActiveState=active' not in croncord_service.stdout_lines
          or croncord_link != croncord_wanted_home
+         or croncord_needs_token
          or (croncord_is_packaged and croncord_package_is_due)
          or (ansible_check_mode and croncord_would_write | select('changed') | length > 0)
          or croncord_files.results | map(attribute='stat.mtime', default=0) | max | int > croncord_since | int }}
@@ -53,8 +54,8 @@
     croncord_would_write:
       - "{{ croncord_config_written }}"
       - "{{ croncord_unit_written }}"
-      - "{{ croncord_secret_written }}"
-      - "{{ croncord_accepted_written }}"
+      - "{{ croncord_secret_written | default({}) }}"
+      - "{{ croncord_accepted_written | default({}) }}"
       - "{{ croncord_oidc_written }}"
     croncord_since: "{{ croncord_service.stdout | regex_search('@(\\d+)', '\\1') | default(['0'], true) | first }}"
     croncord_link: "{{ croncord_files.results[3].stat.lnk_source | default('') }}"

@@ -43,6 +43,11 @@ croncord_account: "{{ 'croncord' if croncord_is_packaged else croncord_run_as }}
 croncord_trusted: "{{ croncord_ca_file if croncord_scheme == 'https' else omit }}"
 croncord_join_file: "{{ croncord_config_dir }}/join.env"
 croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
+# The values for members. tasks/worker.yml sets them for workers.
+croncord_gets_secret: true  # whether the role writes the cluster secret and a certificate
+croncord_has_secret: true  # whether the node is configured to use them
+croncord_needs_token: false
+croncord_contact_data_dir: "{{ hostvars[croncord_contact].croncord_data_dir | default(croncord_data_dir) }}"
 croncord_hosts: "{{ groups[croncord_group] }}"
 croncord_workers: "{{ croncord_worker_lines | default('', true) | split }}"
 croncord_worker_lines: |-
