@@ -1,0 +1,298 @@
+"""What a compromised or cloned worker can do, with real processes under TLS."""
+
+import asyncio
+import base64
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+import threading
+import time
+import urllib.error
+import urllib.request
+from contextlib import ExitStack, suppress
+
+import msgspec
+import pytest
+from access_table import ROWS
+from fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
+from growing_fleet import start_in_vain
+from page_visitor import pages_of
+from sample_services import Office
+from script_probes import EverySecond
+from tls_fleet import TlsFleet, arguments_of, init_tls
+from tuned_nodes import STEADY, tuned
+
+from croncord.errors import NodeRemoved
+from croncord.join_messages import JoinRequest
+from croncord.peer_auth import PeerSigner
+from croncord.raft.invitation import JoinCall
+from croncord.web.parts import PUBLIC_PATHS, SECRET_PREFIXES
+from croncord.web.peer_routes import join_route, peer_routes
+from croncord.worker_messages import KEY_HEADER, OwnKey
+
+pytestmark = pytest.mark.cluster
+
+FOR_MEMBERS = """
+    GET clock | POST vitals | GET status | POST hand-over | POST freeze | POST search
+    GET ledger/days | GET ledger/rows | GET audit/days | GET audit/entries | POST audit/verify
+    GET logs/{run}/{attempt} | GET logs/{run}/{attempt}/status | GET logs/{run}/{attempt}/check
+    GET logs/{run}/{attempt}/tail | GET logs/{run}/{attempt}/prefix | POST logs/{run}/{attempt}/fence
+    POST logs/held | POST logs/whole
+"""
+OWN_TESTS = {
+    ("POST", "/internal/v1/worker"): "tests/unit/node/test_worker_rights.py",
+    ("POST", "/internal/v1/join"): "test_a_stolen_disk_admits_no_other_node",
+}
+
+
+class WorkerFleet(TlsFleet):
+    """Three members, and workers that have no certificate."""
+
+    def token(self, **fields):
+        return self.nodes[0].post("/api/v1/cluster/join-token", fields, expect=(201,))["token"]
+
+    def machine(self, name, *arguments, token="", role="worker", url=""):
+        token_file = self.directory / f"{name}.join-token"
+        token_file.write_text(token or self.token(role="worker"))
+        joins = ["--join", url or self.nodes[0].url, "--join-token-file", str(token_file)]
+        return FleetNode(self, name, *free_ports(2), [*joins, "--role", role, *arguments])
+
+    def worker(self, name, *arguments, **options):
+        worker = self.machine(name, *arguments, **options)
+        worker.start()
+        wait_for(lambda: self.view(name).get("cpu_percent") is not None, what=f"{name} to report")
+        return worker
+
+    def view(self, name):
+        return self.nodes[0].call("GET", f"/api/v1/nodes/{name}").json()
+
+    def run(self, name, script, **fields):
+        self.nodes[0].post("/api/v1/jobs", {"name": name, "script": script, **fields})
+        run = self.wait_run(self.nodes[0].post(f"/api/v1/jobs/{name}/run")["id"])
+        return run, self.nodes[0].call("GET", f"/api/v1/runs/{run['id']}/log").body.decode()
+
+
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory):
+    with WorkerFleet(tmp_path_factory.mktemp("identity")).running(tuned(STEADY)) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def stolen(fleet):
+    """A stopped worker that has run a job with a secret."""
+    fleet.nodes[0].change("PUT", "/api/v1/secrets/DB", {"value": "only-for-a"})
+    worker = fleet.worker("stolen", "--label", "team=a")
+    on_it = {"target": {"nodes": ["stolen"]}, "secrets": ["DB"]}
+    _, log = fleet.run("dump", 'printf %s "$DB" | base64', **on_it)
+    assert base64.b64decode(log) == b"only-for-a"
+    assert worker.stop() == 0
+    return worker
+
+
+def contents(worker):
+    return [path.read_bytes() for path in worker.data_dir.rglob("*") if path.is_file()]
+
+
+def credentials_on(fleet, worker):
+    """Return everything on the worker's disk that has the length of a credential."""
+    key = msgspec.json.decode((worker.data_dir / "worker.key").read_bytes(), type=OwnKey)
+    texts = [it for it in contents(worker) if b"CERTIFICATE" not in it]
+    texts.append((fleet.directory / f"{worker.name}.join-token").read_bytes())
+    words = {word for text in texts for word in re.findall(rb"[\w+/=.-]{16,}", text)}
+    return key, {key.key, *words}
+
+
+def send(node, method, path, headers, body=None):
+    """Return the status and the final path of a request without the fleet's admin token."""
+    request = urllib.request.Request(node.url + path, body, headers, method=method)  # noqa: S310
+    context = ssl.create_default_context(cafile=node.ca)
+    try:
+        answer = urllib.request.urlopen(request, timeout=HANG_SECONDS, context=context)  # noqa: S310
+    except urllib.error.HTTPError as error:
+        answer = error
+    with answer:
+        return answer.status, answer.url.removeprefix(node.url)
+
+
+async def web_routes(directory):
+    office = await Office.open(directory)
+    routes = pages_of(office).app.router.routes()
+    found = {(it.method, it.resource.canonical) for it in routes if it.method != "HEAD"}
+    await office.close()
+    return found
+
+
+def test_a_worker_has_neither_the_cluster_secret_nor_job_secrets_on_its_disk(fleet, stolen):
+    cluster_secret = (fleet.directory / "secret").read_bytes()
+    assert not any(cluster_secret in it or b"only-for-a" in it for it in contents(stolen))
+    assert (stolen.data_dir / "worker.key").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, tmp_path):
+    unused = dict.fromkeys(("verifier", "clock", "logs", "receive_vitals", "hand_over"))
+    internal = {(it.method, it.path) for it in (*peer_routes(**unused), join_route())}
+    entries = (it.split() for it in re.split(r"[|\n]", FOR_MEMBERS) if it.strip())
+    for_members = {(method, f"/internal/v1/{path}") for method, path in entries}
+    assert internal == for_members | OWN_TESTS.keys(), "decide what a worker may do on a new route"
+    web = {it for it in asyncio.run(web_routes(tmp_path)) if not it[1].startswith("/static/")}
+    listed = {tuple(call.split()) for row in ROWS for call in row.calls.strip().splitlines()}
+    assert listed <= web
+
+    member, run_id = fleet.nodes[0], fleet.nodes[0].get("/api/v1/runs?job=dump")["items"][0]["id"]
+    key, credentials = credentials_on(fleet, stolen)
+    values = {"run": run_id, "attempt": "1", "job": "dump", "name": "stolen"}
+    for method, route in sorted(for_members | web):
+        if route in PUBLIC_PATHS:
+            continue
+        path = re.sub(r"{(\w+)}", lambda it: values.get(it[1], "0" * 24), route)
+        refused = {401, 403, 404, 429} if route.startswith(SECRET_PREFIXES) else {401, 403}
+        for number, secret in enumerate(sorted(credentials)):
+            text = secret.hex() if secret == key.key else secret.decode()
+            headers = PeerSigner(secret).headers(
+                method,
+                member.url,
+                path,
+                body=b"",
+                now_ms=int(time.time() * 1000),
+                nonce=f"{number}{route}"[:64],
+            )
+            headers |= {"Authorization": f"Bearer {text}", KEY_HEADER: f"stolen {key.id} d i"}
+            status, reached = send(member, method, path, headers)
+            assert status in refused or reached.startswith("/login"), (method, route, status)
+
+
+def test_a_stolen_disk_admits_no_other_node(fleet, stolen):
+    _, credentials = credentials_on(fleet, stolen)
+    for role in ("worker", "observer"):
+        request = JoinRequest(
+            name="new", http="https://127.0.0.1:1", raft="127.0.0.1:2", role=role, level=4
+        )
+        for it in credentials:
+            proof = {"token": it.decode()} if it.startswith(b"join_") else {"secret": it}
+            body = JoinCall(request, now_ms=int(time.time() * 1000), **proof).body
+            assert send(fleet.nodes[0], "POST", "/internal/v1/join", {}, body)[0] in {401, 403}
+    assert fleet.nodes[0].call("GET", "/api/v1/nodes/new").status == 404
+
+
+def test_a_worker_cannot_make_itself_a_member_and_stays_a_worker(fleet):
+    worker = fleet.worker("climber")
+    assert worker.stop() == 0
+    as_worker = worker._arguments
+    init_tls(fleet.tls, "--name", "climber")
+    certificate = arguments_of(fleet.tls, "climber")
+    worker._arguments = ["--role", "observer", *certificate]
+    assert "needs a join token to become a member" in start_in_vain(worker)
+    (fleet.directory / "climber.join-token").write_text(fleet.token(role="worker", name="climber"))
+    worker._arguments = [*as_worker, "--role", "observer", *certificate]
+    assert "only valid for the worker role" in start_in_vain(worker)
+    assert not (worker.data_dir / "cluster.secret").exists()
+    worker._arguments = as_worker
+    worker.start()
+    run, _ = fleet.run("still", "true", target={"nodes": ["climber"]})
+    assert (run["state"], fleet.view("climber")["role"]) == ("succeeded", "worker")
+    worker.stop()
+
+
+def test_other_labels_wait_for_an_admin(fleet):
+    worker = fleet.worker("relabeled", "--label", "pool=a")
+    assert worker.stop() == 0
+    worker._arguments[-1] = "pool=b"
+    worker.start()
+    wait_for(lambda: fleet.view("relabeled")["requested_labels"], what="the request")
+    assert fleet.view("relabeled")["labels"] == {"pool": "a"}
+    fleet.nodes[0].post("/api/v1/nodes/relabeled/accept", {"labels": {"pool": "b"}})
+    assert fleet.run("for-b", "true", target={"labels": {"pool": "b"}})[0]["node"] == "relabeled"
+    worker.stop()
+
+
+def test_a_worker_that_was_removed_while_it_was_off_does_not_come_back(fleet):
+    worker = fleet.worker("removed")
+    worker.kill()
+    fleet.nodes[1].change("DELETE", "/api/v1/nodes/removed")
+    assert "removed was removed from the cluster" in start_in_vain(worker, NodeRemoved.exit_code)
+    assert not (worker.data_dir / "worker.key").exists()
+    shutil.rmtree(worker.data_dir)
+    assert "already used" in start_in_vain(worker)
+
+
+def test_a_copy_of_a_workers_disk_runs_nothing_and_is_reported(fleet):
+    original = fleet.worker("image")
+    assert original.stop() == 0
+    copy = FleetNode(fleet, "image", *free_ports(2), original._arguments)
+    copy.data_dir, copy.log = fleet.directory / "copy", fleet.directory / "copy.log"
+    subprocess.run(["cp", "-a", original.data_dir, copy.data_dir], check=True)
+    # The copy knows only a member that the original does not use.
+    used = re.findall(r"connected to (https://\S+)", original.log.read_text())[-1]
+    other = next(node.url for node in fleet.nodes if node.url != used)
+    record = msgspec.json.decode((copy.data_dir / "cluster.json").read_bytes())
+    (copy.data_dir / "cluster.json").write_bytes(msgspec.json.encode(record | {"urls": [other]}))
+    copy._arguments = ["--role", "worker"]
+    copy.start()
+    original.start()
+    ticks = EverySecond(fleet, target={"nodes": ["image"]})
+
+    def findings():
+        checks = fleet.nodes[0].get("/api/v1/cluster")["health"]["checks"]
+        return [it["message"] for it in checks if it["check"] == "duplicate-node"]
+
+    (finding,) = wait_for(findings, what="the report of the copy")
+    assert "a second process that runs as the worker image, from 127.0.0.1" in finding
+    assert "another process is already running as the worker image" in copy.log.read_text()
+    ticks.wait_runs(3)
+    ticks.assert_ran_once_each_second()
+    assert "connected to" not in copy.log.read_text()
+    for worker in (copy, original):
+        assert worker.stop() == 0
+
+
+def forward(stack, host, target):
+    """Forward a port of that loopback address to a node; return the port."""
+    listener = stack.enter_context(socket.create_server((host, free_ports(1)[0])))
+    stack.callback(listener.shutdown, socket.SHUT_RDWR)
+
+    def pipe(source, sink):
+        with suppress(OSError):
+            while data := source.recv(65536):
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+    def accept():
+        with suppress(OSError):
+            while True:
+                near = stack.enter_context(listener.accept()[0])
+                far = stack.enter_context(socket.create_connection(target))
+                for ends in ((near, far), (far, near)):
+                    threading.Thread(target=pipe, args=ends, daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()
+    return listener.getsockname()[1]
+
+
+BEHIND_NAT = """
+import asyncio, croncord.__main__
+direct = asyncio.open_connection
+def open_connection(host, *rest, **options):
+    if host == "127.0.0.1":
+        raise OSError("No route to host")
+    return direct(host, *rest, **options)
+asyncio.open_connection = open_connection
+raise SystemExit(croncord.__main__.main())
+"""
+
+
+def test_a_worker_that_reaches_only_a_forwarded_port_runs_jobs(fleet):
+    with ExitStack() as stack:
+        member = ("127.0.0.1", int(fleet.nodes[1].url.rpartition(":")[2]))
+        url = f"https://127.0.0.7:{forward(stack, '127.0.0.7', member)}"
+        worker = fleet.machine("nat", url=url)
+        worker.PROGRAM = ("-c", BEHIND_NAT)
+        worker.start()
+        wait_for(lambda: fleet.view("nat").get("cpu_percent") is not None, what="the worker")
+        script = 'echo hello; echo kept > "$CRONCORD_FILES/report"'
+        run, log = fleet.run("far", script, target={"nodes": ["nat"]})
+        assert (run["state"], run["files"]["count"], log) == ("succeeded", 1, "hello\n")
+        assert re.findall(r"connected to (\S+)", worker.log.read_text()) == [url]
+        assert worker.stop() == 0
