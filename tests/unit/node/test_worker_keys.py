@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 
+import msgspec
 import pytest
 from peer_server import SECRET
 from waiting import HANG_SECONDS, eventually
@@ -191,6 +192,18 @@ async def test_only_a_worker_with_an_accepted_cluster_secret_chooses_its_labels(
     node = site.node(ME, "worker", "", disk="d1", labels={"team": "b"})
     await site.submit(await site.connect(), PutNode, node=node)
     assert site.replica.state.nodes[ME].labels == labels
+
+
+@pytest.mark.parametrize("secret", [SECRET, b"a cluster secret that is no longer accepted", None])
+async def test_a_worker_that_proves_the_cluster_secret_besides_its_key_is_recorded(site, secret):
+    site.begin()
+    await is_using_own_key(site)
+    await site.end()
+    state = site.replica.state
+    state.workers[ME] = msgspec.structs.replace(state.workers[ME], had_cluster_secret=False)
+    site.secret = secret
+    await site.connect()
+    assert identity_of(state, ME).had_cluster_secret == (secret == SECRET)
 
 
 async def test_a_copy_is_refused_by_every_member_and_reported(site, monkeypatch):
