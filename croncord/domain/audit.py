@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """What was done to the cluster, by whom, from where: an entry of the audit trail."""
 
 from datetime import datetime

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """From an applied command to its entry in the audit trail. Pure: the same on every node.
 
 What only the cluster's machinery proposes (decisions, claims, results) stands in the launch ledger.
@@ -12,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.audit import AuditEntry
+from croncord.domain.audit import ADMIN_TOKEN_ACTOR, AuditEntry
 from croncord.domain.credentials import JobAddress, Token, User
 from croncord.domain.level import reworded
 from croncord.domain.model import Job, JobSpec, script_sha256
@@ -81,7 +82,8 @@ def audit_entry(
     if outcome.value is False and isinstance(command, w.ConfirmWorkerKey | w.ReportRetiredKey):
         return None
     told = tell(state, command, outcome)
-    token = f"admin token of {command.admin_token_of}" if command.admin_token_of else ""
+    names_node = command.admin_token_of and command.by == ADMIN_TOKEN_ACTOR
+    token = f"admin token of {command.admin_token_of}" if names_node else ""
     detail = "; ".join(filter(None, (token, told.detail)))
     return AuditEntry(
         index=index,

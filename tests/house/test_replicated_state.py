@@ -5,6 +5,13 @@ from test_floors import MODULES, ROOT, imports
 LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
 HARMLESS = {"croncord", "croncord.raft", "croncord.errors"}
 """Used there, and nothing in them is agreed on or computed."""
+AUDIT = {
+    "croncord.domain.audit",
+    "croncord.state.audit",
+    "croncord.state.audit_chain",
+    "croncord.state.audit_values",
+}
+"""They run after each command, and move the head of the audit log's hash chain."""
 
 
 def replicated() -> set[str]:
@@ -14,7 +21,7 @@ def replicated() -> set[str]:
         module = open_.pop()
         found.add(module)
         open_ |= {target for target, _ in imports(module) if target in MODULES} - found
-    return found - HARMLESS
+    return (found | AUDIT) - HARMLESS
 
 
 def test_each_file_of_the_replicated_state_says_how_to_change_it():

@@ -48,7 +48,8 @@ async def test_a_job_is_started_with_values(office):
     state = office.replica.state
     trail = [entry.detail for entry in office.audit.page(AuditFilter(), limit=100)[0]]
     assert HUSH not in repr((run, again, told, trail, *state.open_runs.values()))
-    assert any("with CUSTOMER, DAYS, DRY, PASSWORD" in detail for detail in trail)
+    inputs = 'with CUSTOMER="acme-7", DAYS="1.5", DRY="true", PASSWORD (secret)'
+    assert [inputs in detail for detail in trail[:2]] == [True, True], "the run and its rerun"
 
 
 async def test_what_is_not_given_has_its_default_also_on_a_schedule(office):
