@@ -138,3 +138,17 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
     assert (status, "used by j" in err) == (6, True)
     assert croncord("secret", "delete", "TOKEN", "--force")[0] == 0
     assert croncord("secret", "set", "TOKEN", "--file", str(tmp_path / "none"))[0] == 2
+
+
+def test_revoking_a_token_lists_what_it_created(croncord, node):
+    node.do(node.office.job("deploy"))
+    secret = croncord("token", "create", "ci", "--role", "admin")[1].strip()
+    croncord(f"--token={secret}", "token", "create", "child")
+    croncord(f"--token={secret}", "webhook", "create", "deploy", "hook")
+    node.do(node.office.services.access.token_usage.flush())
+    (used,) = (it.last_used_on for it in node.state.tokens.values() if it.name == "ci")
+    assert croncord("token", "list")[1].endswith(f"  {used}\n")
+    assert croncord(f"--token={secret}", "token", "revoke", "ci")[2].splitlines() == [
+        "API tokens created by this token remain valid: child.",
+        "Webhooks and ping URLs created by this token have stopped working: hook (job deploy).",
+    ]

@@ -209,9 +209,12 @@ async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role
             text = await visitor.text(page)
             check_html(text)
             assert "&lt;b&gt;job failed (exit code 1)" in text, page
-            assert "&lt;i&gt;no connection" in text, page
+            assert "delivery failed; admins can see the cause" in text, page
+            assert "no connection" not in text
             assert f"/runs/{run}" in text
             assert "<b>job" not in text
         assert ("Channels" in await visitor.text(HERE)) == (role == "operator")
         for path in ("", "/channels", "/channels/chat/test", "/channels/chat/delete"):
             assert (await visitor.post(f"{HERE}{path}", CHANNEL)).status == 403, path
+        await visitor.sign_in("admin")
+        assert "&lt;i&gt;no connection" in await visitor.text(HERE)
