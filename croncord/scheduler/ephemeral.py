@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.model import Node
 from croncord.domain.run import Run
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
@@ -16,6 +17,8 @@ from croncord.state.state import ClusterState
 
 RECONNECT_TIME: Final = timedelta(seconds=20)
 """A new leader deregisters no worker before this: workers may still be trying other members."""
+FIRST_CONNECTION_SECONDS: Final = 60
+"""The least time that a worker has between joining and connecting, however short its timeout is."""
 _AT_ONCE: Final = 20
 """Deregistrations per plan, so that a large scale-in does not delay scheduled runs."""
 
@@ -24,16 +27,17 @@ def deregistrations(state: ClusterState, facts: PlannerInput) -> Iterator[Remove
     """Yield the removal of the workers that this leader has not heard from for their whole timeout."""
     if facts.led_since is not None and facts.now - facts.led_since < RECONNECT_TIME:
         return
-    expired = (
-        node.name
-        for node in state.nodes.values()
-        if node.ephemeral_seconds
-        and not node.up
-        and facts.silent_seconds[node.name] >= node.ephemeral_seconds
-        and (facts.now - node.changed_at).total_seconds() >= node.ephemeral_seconds
-    )
+    expired = (node.name for node in state.nodes.values() if _has_expired(node, facts))
     for name in islice(expired, _AT_ONCE):
         yield RemoveNode(at=facts.now, by=facts.by, name=name, deregisters=True)
+
+
+def _has_expired(node: Node, facts: PlannerInput) -> bool:
+    if node.up or not node.ephemeral_seconds:
+        return False
+    down_seconds = (facts.now - node.changed_at).total_seconds()
+    timeout = max(node.ephemeral_seconds, FIRST_CONNECTION_SECONDS if node.joining else 0)
+    return min(down_seconds, facts.silent_seconds[node.name]) >= timeout
 
 
 class Departures:

@@ -174,6 +174,13 @@ def test_labels_in_the_environment_have_commas_or_blanks_between_them(text, labe
     assert load(environment={"CRONCORD_LABEL": text}).labels == labels
 
 
+def test_only_a_member_can_be_set_to_run_no_jobs():
+    environment = {"CRONCORD_RUN_JOBS": "false"}
+    assert not load(environment=environment).run_jobs
+    with pytest.raises(ConfigError, match="workers only run jobs"):
+        load({"role": "worker"}, environment)
+
+
 def test_a_tilde_is_the_home_directory_unless_one_is_there_by_that_name(monkeypatch, tmp_path):
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)

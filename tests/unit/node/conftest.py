@@ -311,7 +311,7 @@ class World:
     def now(self):
         return self.clock.now()
 
-    def boot(self):
+    def boot(self, **options):
         self.agent = Agent(
             name=ME,
             replica=self.replica,
@@ -320,6 +320,7 @@ class World:
             journal=self.journal,
             offset=lambda: self.offset_ms,
             pressure=lambda: self.pressure,
+            **options,
         )
         self.life = asyncio.create_task(self.agent.run())
 

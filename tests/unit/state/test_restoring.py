@@ -48,6 +48,15 @@ def told(rows):
     return [(f"{row.nominal_time:%H:%M}", str(row.state), str(row.reason)) for row in rows]
 
 
+def test_a_reserved_member_stays_reserved_and_gets_no_records_for_other_jobs():
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("m1", only_for=("billing",))))
+    cluster.add_job(target=Target(every_node=True))
+    state, rows, _ = restored(cluster)
+    assert state.nodes["m1"].only_for == ("billing",)
+    assert {row.target for row in rows} == {"n1"}
+
+
 def test_ticks_between_backup_and_restore_are_skipped_with_a_reason_and_the_next_one_is_due():
     cluster = Cluster("n1")
     job = cluster.add_job()
