@@ -18,7 +18,7 @@ ADDRESSES = "/api/v1/jobs/deploy/addresses"
 async def make(door, name="ci", role="operator", **job):
     """Make a job with an address; returns the path of the address and what was answered."""
     if door.office.replica.state.job_named("deploy") is None:
-        await door.office.job("deploy", environment={"VERSION": "0"}, **job)
+        await door.office.job("deploy", **{"environment": {"VERSION": "0"}} | job)
     answer = await door.ask("POST", ADDRESSES, role=role, json={"name": name})
     assert answer.status == 201, await answer.text()
     made = await answer.json()
@@ -221,7 +221,11 @@ async def test_the_body_can_be_the_file_that_the_job_asks_for(door, kind, data):
 
 
 async def test_a_form_brings_files_and_values(door):
-    path, _ = await make(door, parameters=[FILE, {"name": "OTHER", "kind": "file"}])
+    path, _ = await make(
+        door,
+        environment={},
+        parameters=[FILE, {"name": "OTHER", "kind": "file"}, {"name": "VERSION"}],
+    )
     form = aiohttp.FormData({"VERSION": "2"})
     form.add_field("REPORT", b"a,b\n", filename="x.csv")
     status, told = await start(door, path, data=form)
@@ -235,7 +239,7 @@ async def test_a_form_brings_files_and_values(door):
 
 
 async def test_values_alone_are_no_file(door):
-    path, _ = await make(door, parameters=[FILE])
+    path, _ = await make(door, environment={}, parameters=[FILE, {"name": "VERSION"}])
     status, _ = await start(door, path, data={"VERSION": "2", "REPORT": ""})
     (run,) = open_runs(door)
     assert (status, run.given, run.environment) == (202, None, {"VERSION": "2"})
