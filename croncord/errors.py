@@ -206,8 +206,10 @@ class DuplicateMember(ConfigError):
     title = "Duplicate node"
     exit_code = 78
 
-    def __init__(self, name: str, address: str) -> None:
-        super().__init__(
+    @classmethod
+    def of(cls, name: str, address: str) -> "DuplicateMember":
+        """Return the error for the node whose other process has that Raft address."""
+        return cls(
             f"another process is running as node {name} (Raft address {address}) on a copy of the "
             "same data directory, so this process has stopped",
             hint=f"To add this host to the cluster, empty its data directory and join with a new name "

@@ -45,7 +45,7 @@ def _checks(settings: Settings) -> Iterator[Callable[[], object]]:
     told_authority = DataDir(settings.data_dir).authority_file
     yield partial(node_tls, settings, clock, told_authority=told_authority)
     yield partial(_check_data_dir, settings.data_dir)
-    if DataDir(settings.data_dir).is_workers:
+    if settings.data_dir.is_dir() and DataDir(settings.data_dir).is_workers:
         yield partial(check_worker, settings)
     if settings.role == "worker":  # it has no address
         return

@@ -408,6 +408,7 @@ class Daemon(BackgroundParts):
         self._book.on_progress(self._services.tell_progress)
         self._in_background("token-usage", self._services.access.token_usage.run())
         self._in_background("calendar-feeds", self._services.calendar_feeds.run())
+        self._in_background("worker-keys", self._services.secrets.keep_worker_keys_current())
         self._in_background("audit-events", self._services.audit_events.run())
         app = create_app(
             self._services,

@@ -36,7 +36,7 @@ class MemberIdentity:
         while True:
             me = self._own_record()
             if me is not None and me.instance not in ("", self._instance):
-                on_superseded(DuplicateMember(self._name, me.raft))
+                on_superseded(DuplicateMember.of(self._name, me.raft))
                 return
             await self._clock.sleep(PERIOD_SECONDS)
 

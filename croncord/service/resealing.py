@@ -1,9 +1,10 @@
 """Sealing again, with the cluster secret that is used now, what was sealed with the one before."""
 
+import logging
 from collections.abc import Iterable, Iterator
 
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
-from croncord.errors import NotReady, StoreError
+from croncord.errors import CronCordError, NotReady, StoreError
 from croncord.pacing import paced
 from croncord.ports import Vault
 from croncord.service.caller import Caller
@@ -12,6 +13,9 @@ from croncord.service.views import View
 from croncord.state.access_commands import Reseal, Resealed
 from croncord.state.sealed_values import SealedValue, sealed_values
 
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS = 1.0
 _BATCH_BYTES = 256 * 1024
 """About how much is agreed on at once."""
 
@@ -46,8 +50,8 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
     worker_by_key = {
         seal_name(it.name, it.current.id): it.name for it in state.workers.values() if it.current
     }
-    resealed, unreadable = await _reseal_values(state_client, vault, caller, secrets)
-    resealed_keys, unreadable_keys = await _reseal_values(state_client, vault, caller, keys)
+    resealed, unreadable = await _reseal_values(state_client, vault, caller.name, secrets)
+    resealed_keys, unreadable_keys = await _reseal_values(state_client, vault, caller.name, keys)
     return ResealReport(
         resealed=resealed,
         current=sum(it.key_id == vault.key_id for it in secrets),
@@ -59,8 +63,28 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
     )
 
 
+async def keep_worker_keys_current(state_client: StateClient, vault: Vault) -> None:
+    """On the leader, re-encrypt worker keys after the cluster secret has changed; cancel to stop.
+
+    A cluster without job secrets has no other reason to run `secret reseal` during a rotation.
+    """
+    while True:
+        status = state_client.replica.status()
+        outdated = [
+            SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
+            for worker in (state_client.state.workers.values() if status.role == "leader" else ())
+            for key in worker.all_keys().values()
+            if key.key_id != vault.key_id and vault.opens(key.key_id)
+        ]
+        try:
+            await _reseal_values(state_client, vault, f"node:{status.name}", outdated)
+        except CronCordError as error:
+            log.warning("could not re-encrypt the worker keys yet: %s", error.message)
+        await state_client.clock.sleep(CHECK_SECONDS)
+
+
 async def _reseal_values(
-    state_client: StateClient, vault: Vault, caller: Caller, values: list[SealedValue]
+    state_client: StateClient, vault: Vault, by: str, values: list[SealedValue]
 ) -> tuple[int, list[str]]:
     """Return how many values were re-encrypted, and the names of those that cannot be decrypted."""
     changes, unreadable = [], []
@@ -75,15 +99,15 @@ async def _reseal_values(
         changes.append(Resealed(name=name, old=sealed, new=new))
     done = 0
     for batch in _batches(changes):
-        done += await _agree(state_client, caller, vault.key_id, batch)
+        done += await _agree(state_client, by, vault.key_id, batch)
     return done, unreadable
 
 
 async def _agree(
-    state_client: StateClient, caller: Caller, key_id: str, values: tuple[Resealed, ...]
+    state_client: StateClient, by: str, key_id: str, values: tuple[Resealed, ...]
 ) -> int:
     replaced: int = await state_client.propose(
-        lambda at: Reseal(at=at, by=caller.name, key_id=key_id, values=values), draws_secret=True
+        lambda at: Reseal(at=at, by=by, key_id=key_id, values=values), draws_secret=True
     )
     return replaced
 

@@ -14,7 +14,7 @@ from croncord.errors import FieldError, Invalid, NotReady
 from croncord.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.lookup import may_use_secret, seen_jobs
-from croncord.service.resealing import ResealReport, reseal
+from croncord.service.resealing import ResealReport, keep_worker_keys_current, reseal
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, Time, View
 from croncord.state.access_commands import DeleteSecret, PutSecret
@@ -113,6 +113,11 @@ class SecretService:
     async def reseal(self, caller: Caller) -> ResealReport:
         """Seal everything with the cluster secret that this node uses now. Raises NotReady."""
         return await reseal(self._state_client, self._vault, caller)
+
+    async def keep_worker_keys_current(self) -> None:
+        """Re-encrypt worker keys whenever the cluster secret has changed; cancel to stop."""
+        assert self._vault is not None, "every daemon has a vault"
+        await keep_worker_keys_current(self._state_client, self._vault)
 
     def _json(self, caller: Caller, secret: Secret) -> Json:
         jobs = seen_jobs(self._state_client.state, caller)

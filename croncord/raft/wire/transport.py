@@ -195,7 +195,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
                 hint="Install the release that the other nodes run, and start this node again.",
             )
         if self._original is not None:
-            raise DuplicateMember(self._name, self._original.address)
+            raise DuplicateMember.of(self._name, self._original.address)
 
     def on_tick(self) -> None:
         """Open what is missing, close what is stuck, keep quiet connections alive."""

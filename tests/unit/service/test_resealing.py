@@ -1,15 +1,20 @@
 """What was sealed with the cluster secret of before is sealed with that of now."""
 
+import asyncio
+from contextlib import suppress
+
 import msgspec
 import pytest
+import sample_workers
 from builders import NOON
 from sample_services import ADMIN, OPERATOR
+from waiting import eventually
 
 from croncord.domain.model import CalendarSource, CalendarSpec
 from croncord.domain.notification import CALENDAR_SEAL, CHANNEL_SEAL, HEARTBEAT_SEAL, SMTP_SEAL
 from croncord.errors import Forbidden
 from croncord.node.vault import SecretVault
-from croncord.service.resealing import reseal
+from croncord.service.resealing import keep_worker_keys_current, reseal
 from croncord.state.access_commands import Reseal, Resealed
 from croncord.state.commands import PutCalendar
 from croncord.state.sealed_values import sealed_values
@@ -49,7 +54,7 @@ def state_client(office):
 async def test_everything_is_sealed_anew_and_opens_without_the_old_secret(kept):
     state = kept.replica.state
     report = await reseal(state_client(kept), BOTH, ADMIN)
-    assert msgspec.structs.astuple(report) == (5, 0, [])
+    assert msgspec.structs.astuple(report) == (5, 0, [], 0, [])
     only_new = SecretVault(NEW)
     opened = {it.name: only_new.open(it.name, it.sealed) for it in sealed_values(state)}
     assert opened == {
@@ -62,7 +67,13 @@ async def test_everything_is_sealed_anew_and_opens_without_the_old_secret(kept):
     assert {it.key_id for it in sealed_values(state)} == {only_new.key_id}
     assert state.secrets["TOKEN"].tags == ("a",)
     digest = state.digest()
-    assert msgspec.structs.astuple(await reseal(state_client(kept), BOTH, ADMIN)) == (0, 5, [])
+    assert msgspec.structs.astuple(await reseal(state_client(kept), BOTH, ADMIN)) == (
+        0,
+        5,
+        [],
+        0,
+        [],
+    )
     assert state.digest() == digest
 
 
@@ -72,7 +83,7 @@ async def test_what_cannot_be_opened_stays_and_is_named(kept):
     names = sorted(
         ["TOKEN", f"{CHANNEL_SEAL}chat", f"{CALENDAR_SEAL}freeze", SMTP_SEAL, HEARTBEAT_SEAL]
     )
-    assert msgspec.structs.astuple(report) == (0, 0, names)
+    assert msgspec.structs.astuple(report) == (0, 0, names, 0, [])
     assert kept.replica.state.digest() == before
 
 
@@ -89,3 +100,17 @@ async def test_a_value_that_was_set_meanwhile_is_not_overwritten(kept):
 async def test_only_admins_reseal(kept):
     with pytest.raises(Forbidden):
         await reseal(state_client(kept), BOTH, OPERATOR)
+
+
+async def test_the_leader_re_encrypts_worker_keys_by_itself(office):
+    await sample_workers.join(office, "w1")
+    state = office.replica.state
+    (before,) = sealed_values(state)
+    vault = SecretVault(NEW, accepted=(sample_workers.OFFICE_SECRET,))
+    task = asyncio.create_task(keep_worker_keys_current(state_client(office), vault))
+    await eventually(lambda: state.workers["w1"].current.key_id == vault.key_id)
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        await task
+    (after,) = sealed_values(state)
+    assert SecretVault(NEW).open(after.name, after.sealed) == vault.open(before.name, before.sealed)
