@@ -6,7 +6,7 @@
 
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -89,8 +89,8 @@ def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[
     if not gone:
         return watch
     for scope in gone:
-        due = watch.trouble_due.get(scope)
-        watch = with_alert(watch, "", watch.trouble[scope], due=due, wanted=wanted)
+        kind, due = cast("JobKind", watch.trouble[scope]), watch.trouble_due.get(scope)
+        watch = with_alert(watch, "", kind, due=due, wanted=wanted)
     kept = watch.trouble.keys() - gone
     return msgspec.structs.replace(
         watch,
