@@ -339,9 +339,9 @@ class Seal:
         return hashlib.blake2b(number + body, key=self._key, digest_size=CODE_BYTES).digest()
 
 
-def length_of(head: bytes) -> int:
+def length_of(head: bytes, limit: int = BODY_BYTES_MAX) -> int:
     """Return how long the body is after these four bytes. Raises Malformed."""
     length = int.from_bytes(head)
-    if length > BODY_BYTES_MAX:
-        raise Malformed(f"a message of {length} bytes exceeds the limit of {BODY_BYTES_MAX} bytes")
+    if length > limit:
+        raise Malformed(f"a message of {length} bytes exceeds the limit of {limit} bytes")
     return length

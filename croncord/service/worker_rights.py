@@ -9,6 +9,12 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.run import FILES_FROM
 from croncord.errors import Forbidden, Malformed
 from croncord.ports import LogKey
+from croncord.service.worker_values import (
+    bounded_node,
+    bounded_result,
+    bounded_vitals,
+    past_instant,
+)
 from croncord.state.commands import (
     AnyCommand,
     ClaimRuns,
@@ -23,14 +29,14 @@ from croncord.state.upstream_runs import FindRun, upstream_ids
 from croncord.state.worker_orders import is_worker
 from croncord.vitals import Vitals
 
-TEXT_CHARACTERS_MAX: Final = 300
-"""Longest text in a worker's status report. Members forward all reports in one bounded message."""
+RUNS_MAX: Final = 1000
+"""Most runs in one command. An agent sends half as many."""
 
 
 def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> AnyCommand:
     """Return a worker's command with the author and time that the member vouches for.
 
-    Raises Forbidden unless the command is about that worker.
+    Raises Forbidden unless the command is about that worker, Malformed if it is too large.
     """
     match command:
         case PutNode(node=node):
@@ -39,33 +45,48 @@ def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> Any
         case ClaimRuns() | ReconnectRuns() | FinishRuns() | ReportKill():
             is_own = command.node == name
         case RemoveNode():
-            is_own = command.name == name and command.deregisters
+            is_own = command.name == name and command.deregisters and not command.revokes_token
         case _:
             is_own = False
     if not is_own:
         raise Forbidden(
             f"worker {name} is not allowed to submit the command {type(command).__name__}"
         )
-    if isinstance(command, PutNode) and len(command.node.version) > TEXT_CHARACTERS_MAX:
-        raise Malformed("the worker's version is too long")
-    return msgspec.structs.replace(command, at=now, by=f"node:{name}", address="")
+    return msgspec.structs.replace(
+        _bounded(command, now), at=now, by=f"node:{name}", address="", admin_token_of=""
+    )
 
 
-def own_vitals(vitals: Vitals, state: ClusterState, name: str) -> Vitals:
+def _bounded(command: AnyCommand, now: datetime) -> AnyCommand:
+    match command:
+        case ClaimRuns(claims=runs) | ReconnectRuns(claims=runs) if len(runs) > RUNS_MAX:
+            raise Malformed(f"a worker may claim at most {RUNS_MAX} runs at once")
+        case FinishRuns():
+            if len(command.results) > RUNS_MAX:
+                raise Malformed(f"a worker may report at most {RUNS_MAX} results at once")
+            results = tuple(bounded_result(it, now) for it in command.results)
+            return msgspec.structs.replace(command, results=results)
+        case ReportKill():
+            signalled_at = past_instant(command.signalled_at, now)
+            return msgspec.structs.replace(command, signalled_at=signalled_at)
+        case PutNode():
+            return msgspec.structs.replace(command, node=bounded_node(command.node, now))
+    return command
+
+
+def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) -> Vitals:
     """Return a worker's status report without claims about others. Raises Forbidden."""
     if vitals.name != name:
         raise Forbidden(f"worker {name} is not allowed to report status for {vitals.name[:128]}")
     own = {run.id for run in state.runs_of_node(name)} if vitals.progress else set()
-    return msgspec.structs.replace(
+    vitals = msgspec.structs.replace(
         vitals,
-        version=vitals.version[:TEXT_CHARACTERS_MAX],
-        pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
-        groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],
         progress={run_id: done for run_id, done in vitals.progress.items() if run_id in own},
         applied_index=0,
         checks=(),
         workers=(),
     )
+    return bounded_vitals(vitals, now)
 
 
 def may_write(state: ClusterState, name: str, key: LogKey, ended_run: FindRun) -> bool:

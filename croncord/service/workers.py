@@ -20,6 +20,7 @@ from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLea
 from croncord.ports import LogChunk, LogKey, RunLogs, Vault
 from croncord.service.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.worker_rights import may_read, may_write, own_command, own_vitals
+from croncord.service.worker_values import TEXT_CHARACTERS_MAX
 from croncord.state.commands import (
     AnyCommand,
     ClaimRuns,
@@ -202,7 +203,7 @@ class ConnectedWorker:
     """One connection."""
 
     def __init__(self, desk: WorkerDesk, greeting: Attach, tell: Tell, peer: Peer) -> None:
-        """Raise Conflict if another cluster admitted the worker, Malformed for a bad session key."""
+        """Raise Conflict if another cluster admitted the worker, Malformed for an invalid greeting."""
         cluster_id = desk.replica.state.cluster_id
         if greeting.cluster_id != cluster_id:
             raise Conflict(
@@ -212,6 +213,8 @@ class ConnectedWorker:
                 hint=f"To add {greeting.name} to this cluster, move its data directory away and "
                 "join the node again.",
             )
+        if max(len(greeting.instance), len(greeting.disk)) > TEXT_CHARACTERS_MAX:
+            raise Malformed("the worker's process or disk ID is too long")
         self._cipher: SessionCipher | None = None
         """None for a worker of a release before 0.4, which decrypts with the cluster secret."""
         if peer.key_id or greeting.session_key:
@@ -369,7 +372,9 @@ class ConnectedWorker:
     async def _do(self, question: Question) -> object:
         match question:
             case Report():
-                vitals = own_vitals(question.vitals, self._desk.replica.state, self._name)
+                vitals = own_vitals(
+                    question.vitals, self._desk.replica.state, self._name, self._desk.now()
+                )
                 self._desk.note(
                     msgspec.structs.replace(
                         vitals,
@@ -446,9 +451,10 @@ class ConnectedWorker:
                 self._desk.feeding.pop(question.key, None)
                 return info
             case DeleteOutput():
-                for key in question.keys:
+                keys = tuple(dict.fromkeys(question.keys))
+                for key in keys:
                     await self._require(may_write, key)
-                await logs.delete(question.keys)
+                await logs.delete(keys)
                 return None
             case ReadOutput():
                 await self._require(may_read, question.key)
@@ -463,9 +469,8 @@ class ConnectedWorker:
         replica, ended_run = self._desk.replica, self._desk.ended_run
         if rule(replica.state, self._name, key, ended_run):
             return
-        await (
-            replica.barrier()
-        )  # the worker may have its orders from a member that is further ahead
+        # The worker may have its orders from a member that is further ahead.
+        await replica.barrier()
         if not rule(replica.state, self._name, key, ended_run):
             raise Forbidden(
                 f"worker {self._name} has no access to the logs and artifacts of run {key.run_id[:64]}"
@@ -474,7 +479,8 @@ class ConnectedWorker:
     async def _read(self, question: ReadOutput) -> Pieces:
         chunks: list[LogChunk] = []
         size = 0
-        found = self._desk.logs.read(question.key, holders=question.holders, offset=question.offset)
+        holders = tuple(dict.fromkeys(question.holders))
+        found = self._desk.logs.read(question.key, holders=holders, offset=question.offset)
         async for chunk in found:
             chunks.append(chunk)
             size += len(chunk.data)

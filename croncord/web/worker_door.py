@@ -20,9 +20,11 @@ from croncord.errors import CronCordError, Forbidden, Malformed, Unauthenticated
 from croncord.peer_auth import NONCE, PeerVerifier
 from croncord.service.worker_keys import InvalidKey
 from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.web.auth import address_of
 from croncord.web.listen import lasting
 from croncord.worker_messages import (
+    BODY_BYTES_MAX,
     CODE_BYTES,
     KEY_HEADER,
     NONCE_BYTES,
@@ -98,7 +100,10 @@ class WorkerDoor:
         await response.prepare(request)
         nonce = secrets.token_urlsafe(NONCE_BYTES)[:NONCE_BYTES]
         await response.write(nonce.encode())
-        connection = _Connection(request, response, nonce)
+        # Workers of older releases have no key, and do not split their results by size.
+        connection = _Connection(
+            request, response, nonce, COMMAND_BYTES_MAX if key_id else BODY_BYTES_MAX
+        )
         name = "a worker"
         try:
             secret, asked = await connection.first(credentials)
@@ -129,7 +134,10 @@ class WorkerDoor:
 class _Connection:
     """Reads and writes sealed messages."""
 
-    def __init__(self, request: web.Request, response: web.StreamResponse, nonce: str) -> None:
+    def __init__(
+        self, request: web.Request, response: web.StreamResponse, nonce: str, bytes_max: int
+    ) -> None:
+        self._bytes_max = bytes_max
         self._request = request
         self._response = response
         self._nonces = {"worker_nonce": request.headers.get(NONCE, ""), "member_nonce": nonce}
@@ -153,7 +161,7 @@ class _Connection:
     async def _read(self) -> tuple[bytes, bytes]:
         content = self._request.content
         async with asyncio.timeout(SILENT_SECONDS):
-            length = length_of(await content.readexactly(4))
+            length = length_of(await content.readexactly(4), self._bytes_max)
             return await content.readexactly(CODE_BYTES), await content.readexactly(length)
 
     async def refuse(self, error: CronCordError) -> None:

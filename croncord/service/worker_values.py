@@ -1,0 +1,81 @@
+"""Bounds the values that a worker reports, because members compute with them and forward them.
+
+Results and status reports are corrected instead of refused: a worker would repeat them for ever.
+"""
+
+import math
+from datetime import MAXYEAR, UTC, datetime, timedelta
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.model import Node
+from croncord.errors import Malformed
+from croncord.state.commands import RunResult
+from croncord.vitals import Vitals
+
+TEXT_CHARACTERS_MAX: Final = 300
+"""Longest text in a worker's status report. Members forward all reports in one bounded message."""
+RESULT_TEXT_CHARACTERS_MAX: Final = 4000
+NODE_BYTES_MAX: Final = 64 * 1024
+_NUMBER_MAX: Final = 2**53
+_CLOCK_OFFSET_MS_MAX: Final = 100 * 366 * 86_400_000
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_CLOCK_TOLERANCE: Final = timedelta(minutes=5)
+
+
+def bounded_node(node: Node, now: datetime) -> Node:
+    """Return a worker's description of itself with the member's time. Raises Malformed."""
+    if max(map(len, (node.version, node.boot, node.tzdata))) > TEXT_CHARACTERS_MAX:
+        raise Malformed("the worker's version or boot ID is too long")
+    if len(msgspec.msgpack.encode(node)) > NODE_BYTES_MAX:
+        raise Malformed(f"the worker's labels exceed {NODE_BYTES_MAX} bytes")
+    return replace(node, up=True, joined_at=now, changed_at=now)
+
+
+def bounded_result(result: RunResult, now: datetime) -> RunResult:
+    """Return a result whose times, numbers and texts are possible for a script."""
+    messages = result.messages
+    return replace(
+        result,
+        started_at=result.started_at and past_instant(result.started_at, now),
+        finished_at=past_instant(result.finished_at, now),
+        signalled_at=result.signalled_at and past_instant(result.signalled_at, now),
+        cpu_seconds=result.cpu_seconds and _amount(result.cpu_seconds),
+        excerpt=result.excerpt[:RESULT_TEXT_CHARACTERS_MAX],
+        detail=result.detail[:RESULT_TEXT_CHARACTERS_MAX],
+        messages=replace(
+            messages,
+            progress=messages.progress and _amount(messages.progress, 100),
+            metrics={name: it for name, it in messages.metrics.items() if math.isfinite(it)},
+        ),
+    )
+
+
+def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
+    """Return a status report that is small and that the leader can compute with."""
+    offset_ms = vitals.clock_offset_ms
+    return replace(
+        vitals,
+        at=vitals.at if vitals.at.tzinfo and _EPOCH.year <= vitals.at.year < MAXYEAR else now,
+        clock_offset_ms=offset_ms
+        and max(-_CLOCK_OFFSET_MS_MAX, min(offset_ms, _CLOCK_OFFSET_MS_MAX)),
+        cpu_percent=_amount(vitals.cpu_percent),
+        load_1m=_amount(vitals.load_1m),
+        uptime_seconds=_amount(vitals.uptime_seconds, _CLOCK_OFFSET_MS_MAX // 1000),
+        progress={run_id: _amount(done, 100) for run_id, done in vitals.progress.items()},
+        version=vitals.version[:TEXT_CHARACTERS_MAX],
+        pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
+        groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],
+        daemon_user=vitals.daemon_user[:TEXT_CHARACTERS_MAX],
+    )
+
+
+def past_instant(instant: datetime, now: datetime) -> datetime:
+    """Return the time of a past event, or `now` if it cannot have happened then."""
+    return instant if _EPOCH <= instant <= now + _CLOCK_TOLERANCE else now
+
+
+def _amount(value: float, limit: int = _NUMBER_MAX) -> float:
+    return min(value, float(limit)) if value >= 0 else 0.0  # also for NaN
