@@ -31,8 +31,9 @@ async def check_changes(
     unchanged: Iterable[str] = (),
 ) -> dict[str, Verdict]:
     """Return a verdict by job name; none if the node cannot check, which is reported."""
-    # Scripts were validated when they were read, and could make the request too large.
-    jobs = [write_fields(spec) | {"script": ":"} for spec in save]
+    # Scripts were validated when they were read, and could make the request too large. The node
+    # needs those of the jobs that admins approve, because only admins can change them.
+    jobs = [write_fields(it) | ({} if it.approver == "admin" else {"script": ":"}) for it in save]
     body = {"save": jobs, "delete": list(delete), "unchanged": list(unchanged)}
     try:
         report = await client.post(f"{path_of('jobs')}:check", body, repeatable=True)

@@ -12,6 +12,10 @@ _OPERATOR_FIELDS: Final = frozenset(
 """Fields that affect neither what a job runs nor its approval. Any new field is for admins only."""
 
 
+class AdminsOnly(Forbidden):
+    """Only an admin can do this, because admins approve the job's runs."""
+
+
 def is_reserved_for_admins(caller: Caller, job: Job) -> bool:
     """Whether admins approve the job's runs, and the caller is not an admin."""
     return job.spec.approver == "admin" and not caller.has_admin_role
@@ -55,8 +59,8 @@ def require_test_run(job: Job | None) -> None:
         )
 
 
-def _admins_only(job: Job, action: str) -> Forbidden:
-    return Forbidden(
+def _admins_only(job: Job, action: str) -> AdminsOnly:
+    return AdminsOnly(
         f"runs of {job.name!r} require an admin's approval, so only an admin can {action}",
         hint="Ask an admin.",
     )

@@ -10,6 +10,7 @@ from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Inva
 from croncord.pacing import paced
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
+from croncord.service.approval_guards import AdminsOnly
 from croncord.service.caller import Caller, UserForbidden
 from croncord.service.edits import tick_changes
 from croncord.service.hidden_jobs import job_in_reach
@@ -262,6 +263,8 @@ def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> l
         return list(error.errors)
     if isinstance(error, UserForbidden):
         field = "user"
+    elif isinstance(error, AdminsOnly):
+        field = "approver"
     elif isinstance(error, Forbidden):
         field = "target.labels" if caller.may_job("edit", tags) else "tags"
     else:

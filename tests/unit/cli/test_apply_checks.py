@@ -57,6 +57,15 @@ def test_a_limited_token_is_checked_against_its_grants(apply, node):
     assert apply(ours, "--token", made["token"])[0] == 0
 
 
+def test_an_operator_can_describe_a_job_that_admins_approve(apply, node):
+    deploy, token = job("deploy", approver="admin"), node.do(node.office.add_token("operator"))
+    assert apply([deploy])[0] == 0
+    assert apply([deploy | {"description": "Ships"}], "--token", token)[::2] == (0, "")
+    status, _, err = apply([deploy | {"script": ":"}], "--dry-run", "--token", token)
+    assert status == 4
+    assert "only an admin can change its script" in err
+
+
 def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
     token = node.do(node.office.add_token("viewer"))
     status, _, err = apply([job("a")], "--dry-run", "--token", token)
