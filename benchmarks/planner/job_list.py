@@ -18,6 +18,7 @@ from decisions import state_of, tell
 
 from croncord.clock import SystemClock
 from croncord.raft.solo import SoloReplica
+from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.given_files import GivenFilesService
 from croncord.service.jobs import JobService
@@ -51,6 +52,7 @@ async def page_times(state: ClusterState, where: dict[str, Any], pages: int) -> 
         tuple,
         given_files=files,
         patterns=PatternChecker(),
+        policy=SecurityPolicy(),
     )
     times, cursor = [], ""
     for _ in range(pages):

@@ -7,11 +7,12 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from croncord.domain.credentials import Token
 from croncord.domain.eligibility import exclusions, may_run
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.preview import Preview, preview
+from croncord.domain.preview import Preview, iso_utc, preview
 from croncord.domain.run import GivenSecret, run_id
 from croncord.domain.validation import (
     READ_ONLY,
@@ -19,10 +20,11 @@ from croncord.domain.validation import (
     environment_errors,
 )
 from croncord.domain.written_fields import expand_short_forms
-from croncord.errors import FieldError, Invalid, NotFound, VersionChanged
+from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
 from croncord.pacing import paced
 from croncord.ports import Vault
 from croncord.schedule.instants import instant_in
+from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.edits import version_rows
 from croncord.service.filters import Values, values_of
@@ -51,6 +53,7 @@ from croncord.service.views import (
     facts_json,
     spec_json,
 )
+from croncord.state.accounts import find_account
 from croncord.state.commands import PauseJob, TriggerRun
 from croncord.state.state import VERSIONS_KEPT, ClusterState
 from croncord.vitals import NodeReport
@@ -86,11 +89,13 @@ class JobService:
         *,
         given_files: GivenFilesService,
         patterns: PatternChecker,
+        policy: SecurityPolicy,
         vault: Vault | None = None,
     ) -> None:
         self._state_client = state_client
         self._given_files = given_files
         self._patterns = patterns
+        self._policy = policy
         self._vault = vault
         self._runs = runs
         self.checks = JobCheck(state_client, check_syntax, node_reports, patterns)
@@ -323,6 +328,8 @@ class JobService:
         if errors:
             raise Invalid(errors)
         run_at = self._later(at, job) if at else None
+        if run_at is not None:
+            self._check_token_age(caller, run_at)
         files = files or {}
         kept: tuple[GivenSecret, ...] = ()
         if like:
@@ -373,6 +380,19 @@ class JobService:
                 [FieldError("at", f"{text[:64]} is in the past; omit the time to run the job now")]
             )
         return at
+
+    def _check_token_age(self, caller: Caller, run_at: datetime) -> None:
+        """Raise Conflict if the caller's token is too old by then, which the state cannot know."""
+        token = find_account(self._state_client.state, caller.name)
+        if not isinstance(token, Token):
+            return
+        limit = self._policy.latest_expiry(token.rotated_at or token.created_at)
+        if limit is not None and limit <= run_at:
+            raise Conflict(
+                f"{caller.name} reaches its maximum age on {iso_utc(limit)}, before the run is due",
+                hint="Choose an earlier time, or request the run as a user. Tokens work for "
+                f"{self._policy.token_max_age_days} days after they are created or rotated.",
+            )
 
     async def _put(
         self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None

@@ -141,6 +141,7 @@ class Services:
             node_reports,
             given_files=given_files,
             patterns=patterns,
+            policy=policy,
             vault=vault,
         )
         self.trials = TrialService(state_client, self.runs, patterns)

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from croncord.domain.audit import ADMIN_TOKEN_ACTOR
 from croncord.domain.credentials import Token, User
-from croncord.domain.model import Job
+from croncord.domain.model import Job, JobSpec
 from croncord.state.state import ClusterState
 
 
@@ -59,6 +59,16 @@ def lost_permission(
     if tags is None or (tags and set(tags).isdisjoint(job.spec.tags)):
         return f"{name} is no longer an operator of the job"
     return ""
+
+
+def may_set_any_variable(account: User | Token | None, spec: JobSpec) -> bool:
+    """Whether the grants of an operator of a job, if it has any, name the job's user and nodes."""
+    if account is None or not account.grants:
+        return True
+    grants = (it for it in account.grants if it.role == "operator" and it.covers(spec.tags))
+    return any(
+        it.names_user(spec.user) and it.lets_run(spec.user, spec.target.labels) for it in grants
+    )
 
 
 def has_expired(account: User | Token | None, at: datetime) -> bool:

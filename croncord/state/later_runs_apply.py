@@ -5,9 +5,9 @@ import msgspec
 
 from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.model import Job, script_sha256
+from croncord.domain.model import Job, join_names, script_sha256
 from croncord.domain.run import Run
-from croncord.state.accounts import lost_permission
+from croncord.state.accounts import find_account, lost_permission, may_set_any_variable
 from croncord.state.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.clock_commands import BeginLaterRuns
 from croncord.state.endings import file_runs, not_launched
@@ -43,7 +43,8 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
     if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
         return [not_launched(fresh, RunState.SKIPPED, reason, command)]
     if state.level >= 4:
-        if cause := lost_permission(state, run.by, job, since=run.decided_at, now=command.at):
+        cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
+        if cause := cause or _lost_variables(state, defined, run):
             return [
                 not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)
             ]
@@ -70,6 +71,17 @@ def _as_of_now(job: Job, run: Run) -> Run:
         locks=job.spec.locks,
         environment=job.spec.usual_values() | run.environment,
     )
+
+
+def _lost_variables(state: ClusterState, job: Job, run: Run) -> str:
+    """Say which variables the requester set as an editor of the job and can no longer set."""
+    is_from_below_level_4 = run.inherited.request is None
+    if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), job.spec):
+        return ""
+    requested = (state.job_version(job.id, run.job_version) or job).spec
+    offered = {*requested.environment, *(it.name for it in requested.parameters)}
+    names = sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
+    return f"{run.by} is no longer allowed to set {join_names(names)}" if names else ""
 
 
 def _removed_parameters(state: ClusterState, job: Job, run: Run) -> list[str]:

@@ -90,6 +90,24 @@ def delayed_runs_are_checked_when_due() -> Scene:
 
 
 @scene
+def the_variables_of_delayed_runs_are_checked_when_due() -> Scene:
+    """After the job got a user outside the requester's grant, only the run without variables starts."""
+    cluster = Scene()
+    grants = (Grant(role="operator", tags=("a",), run_as=("web",)),)
+    user = User(name="tim", role="viewer", password="", created_at=cluster.now, grants=grants)
+    cluster.do(PutUser, user=user)
+    job, due = cluster.job("deploy", tags=("a",), user="web"), cluster.now + MINUTE
+    runs = [
+        cluster.run(job, key, by="user:tim", run_at=due, environment=variables)
+        for key, variables in (("plain", {}), ("code", {"BASH_ENV": "$(id)"}))
+    ]
+    cluster.job("deploy", tags=("a",), user="root")
+    cluster.wait(60)
+    cluster.do(BeginLaterRuns, run_ids=tuple(run.id for run in runs))
+    return cluster
+
+
+@scene
 def a_token_counts_as_its_owners() -> Scene:
     """Neither the creator at the end of a chain nor the admin who rotated the token can approve."""
     cluster = Scene()

@@ -304,6 +304,26 @@ async def test_a_delayed_run_is_skipped_if_its_requester_lost_access(office, ci,
     assert not office.runs("cleanup")
 
 
+@pytest.mark.parametrize("change", ["none", "job", "grant"])
+async def test_the_variables_of_a_delayed_run_need_an_editor_when_it_is_due(office, change):
+    grant = Grant(role="operator", tags=("a",), run_as=("web",))
+    await office.add_user("tim", "viewer", grants=(grant,))
+    tim = Caller("user:tim", "viewer", "", grants=(grant,))
+    await office.job("deploy", tags=["a"], user="web", parameters=AMOUNT, overlap="allow")
+    for variables in ({"BASH_ENV": "$(id)"}, {"AMOUNT": "2", "WEBHOOK_EVENT": "push"}):
+        await start(office, tim, "deploy", environment=variables, at=DUE.isoformat())
+    if change == "job":
+        await office.services.jobs.patch(ADMIN, "deploy", {"user": "root"})
+    elif change == "grant":
+        grants = [{"role": "operator", "tags": ["a"], "run_as": ["other"]}]
+        await office.services.people.change_user(ADMIN, "tim", {"grants": grants})
+    await office.wait(600)
+    plain, with_code = sorted(office.runs("deploy"), key=lambda it: "BASH_ENV" in it.environment)
+    assert plain.state is RunState.RUNNING
+    assert with_code.reason is (None if change == "none" else Reason.PERMISSION_REVOKED)
+    assert change == "none" or with_code.detail == "user:tim is no longer allowed to set BASH_ENV"
+
+
 async def test_a_token_cannot_request_a_run_for_after_its_expiry(office):
     await office.job("deploy")
     brief = await token(office, ADMIN, "brief", scopes=["run"], expires_at=DUE.isoformat())
@@ -411,10 +431,12 @@ async def test_an_operator_can_describe_but_not_restore_or_delete_such_a_job(off
     for action in (jobs.restore(OPERATOR, "deploy", 1), jobs.delete(OPERATOR, "deploy")):
         with pytest.raises(Forbidden, match="only an admin"):
             await action
-    await jobs.patch(OPERATOR, "deploy", {"description": "Ships the release"})
+    job = await jobs.patch(OPERATOR, "deploy", {"description": "Ships the release"})
     fields = {"name": "deploy", "script": "true\n", "approver": "admin"}
     changes = JobChanges(save=(fields, fields | {"script": "id\n"}))
     assert [it.status for it in (await jobs.checks.changes(OPERATOR, changes)).items] == [None, 403]
+    report = await jobs.validate(OPERATOR, fields | {"id": job["id"], "script": "id\n"})
+    assert [it["field"] for it in report["errors"]] == ["approver"]
 
 
 async def test_a_job_that_requires_approval_has_no_test_runs(office):

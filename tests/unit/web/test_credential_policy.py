@@ -12,7 +12,7 @@ from waiting import eventually
 from croncord.clock import ManualClock
 from croncord.domain.credentials import Account
 from croncord.domain.identity_provider import Person
-from croncord.errors import Forbidden, Invalid, Unauthenticated
+from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.security_policy import SecurityPolicy
 from croncord.service import access as access_module
 from croncord.service.audit import AuditFilter
@@ -163,6 +163,23 @@ async def test_new_token_cannot_outlast_the_maximum_age(office):
         page = await visitor.text("/settings")
     assert "30 days after creation or rotation" in page
     assert "Never expires" not in page
+
+
+async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
+    token = await create_token(office)
+    await office.job("deploy")
+    services = restarted(office, token_max_age_days=30).services
+    caller = await services.access.authenticate_token(token["token"], SHARED)
+    limit = NOON + timedelta(30)
+    await services.jobs.run(caller, "deploy", at=(limit - timedelta(seconds=1)).isoformat())
+    with pytest.raises(Conflict, match="token:ci reaches its maximum age"):
+        await services.jobs.run(caller, "deploy", at=limit.isoformat())
+    for exempt in (ADMIN, await services.access.authenticate_token(ADMIN_TOKEN, SHARED)):
+        await services.jobs.run(exempt, "deploy", at=limit.isoformat())
+    await office.clock.advance(DAY)
+    rotated = await services.people.rotate_token(ADMIN, token["id"])
+    caller = await services.access.authenticate_token(rotated["token"], SHARED)
+    await services.jobs.run(caller, "deploy", at=limit.isoformat())
 
 
 async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office):
