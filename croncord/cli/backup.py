@@ -136,7 +136,7 @@ def say_backup(header: Header, reader: BackupReader) -> None:
     if header.secrets:
         note(
             "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "
-            "On any node, the cluster secret is in the file named by --secret-file, or in DATA_DIR/cluster.secret."
+            "On any member, the cluster secret is in the file named by --secret-file, or in DATA_DIR/cluster.secret."
         )
 
 
