@@ -220,7 +220,8 @@ class Worker:
             raise ConfigError(
                 "this worker has no key of its own, and was started without the cluster secret",
                 hint="Start the worker with the same --secret-file as before. If worker.key was "
-                f"lost, start it with a token from `croncord cluster join-token --name {settings.name}`.",
+                "lost, start it with a token from `croncord cluster join-token --role worker "
+                f"--name {settings.name}`.",
             )
         if settings.role in _MEMBER_ROLES and secret is None and not settings.read_join_token():
             raise ConfigError(

@@ -98,6 +98,10 @@ class AdmissionService:
             hint = _NEW_TOKEN + (" --role worker" if wanted.role == "worker" else "")
             if old is not None:
                 hint += f" --name {wanted.name}"
+            if not opened.token_id:
+                hint += (
+                    ". Start the worker without --secret-file, which takes precedence over a token."
+                )
             raise Forbidden(refusal.message, hint=hint) from None
         except Conflict as refusal:
             raise Conflict(

@@ -9,7 +9,7 @@ from web_clients import door_to
 
 from croncord.clock import SystemClock
 from croncord.config import Settings, load_settings
-from croncord.daemon.cluster_entry import find_place
+from croncord.daemon.cluster_entry import find_place, join
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner
 from croncord.domain.level import LEVEL
@@ -263,3 +263,18 @@ async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
     DataDir(tmp_path).leave(name="n9", at=SystemClock().now())
     with pytest.raises(ConfigError, match="was removed"):
         await place_of(tmp_path)
+
+
+async def test_a_worker_with_a_token_is_told_that_its_secret_file_is_in_the_way(
+    office, door, tmp_path
+):
+    await office.services.node_trust.require_keys(ADMIN, is_required=True)
+    (secret_file := tmp_path / "secret").write_bytes(CLUSTER_SECRET)
+    secret_file.chmod(0o600)
+    given = {"role": "worker", "join_token": await token(office, role="worker")}
+    with_file = settings(tmp_path, door, secret_file=secret_file, **given)
+    with pytest.raises(ConfigError, match="only with a join token") as refusal:
+        await join(with_file, DataDir(tmp_path), SystemClock())
+    assert "without --secret-file" in refusal.value.hint
+    answer = await join(settings(tmp_path, door, **given), DataDir(tmp_path), SystemClock())
+    assert answer.worker_key is not None
