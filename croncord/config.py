@@ -370,7 +370,7 @@ def check(settings: Settings) -> None:
     has_left_it_out = _had_secret_file(settings.data_dir)
     gets_one = settings.join and not has_left_it_out
     has_secret = settings.secret_file or gets_one or _has_secret(settings.data_dir)
-    if not has_secret and (exposed or len(settings.peers) > 1):
+    if not has_secret and not _is_worker(settings) and (exposed or len(settings.peers) > 1):
         os_error_text = (
             f"{exposed[0]} listens on {getattr(settings, exposed[0])}"
             if exposed
@@ -470,6 +470,13 @@ def _check_names(own: str, peers: Sequence[str]) -> None:
 def _has_secret(data_dir: Path) -> bool:
     """Whether this node has a cluster secret of its own, made here or got on joining."""
     return (data_dir / "cluster.secret").exists()
+
+
+def _is_worker(settings: Settings) -> bool:
+    """Whether this node starts as a worker, which listens on no address."""
+    if (settings.data_dir / "raft/journal").exists():
+        return False
+    return settings.role == "worker" or (settings.data_dir / "worker.key").exists()
 
 
 def _had_secret_file(data_dir: Path) -> bool:

@@ -270,3 +270,25 @@ def test_a_node_that_joins_is_told_the_authority_and_keeps_it(tmp_path):
         load(certified)
     (tmp_path / "cluster-ca.pem").touch()
     load(certified)
+
+
+@pytest.mark.parametrize(
+    ("role", "files", "needs_secret"),
+    [
+        ("worker", [], False),
+        ("worker", ["worker.key"], False),
+        ("auto", ["worker.key"], False),
+        ("auto", [], True),
+        ("worker", ["worker.key", "raft/journal"], True),
+    ],
+)
+def test_only_members_need_the_cluster_secret_on_a_network(tmp_path, role, files, needs_secret):
+    (tmp_path / "raft").mkdir()
+    for name in files:
+        (tmp_path / name).touch()
+    flags = {"data_dir": str(tmp_path), "role": role, "http": "192.0.2.1:8470"}
+    if needs_secret:
+        with pytest.raises(ConfigError, match="a cluster secret is required"):
+            load(flags)
+    else:
+        assert load(flags).secret_file is None
