@@ -328,7 +328,7 @@ def _run_node(args: argparse.Namespace) -> int:
     raise_open_files()
     at_once = partial(print, flush=True)  # also where standard output is a file or a journal
     standing = DataDir(settings.data_dir)
-    environment, was_worker = dict(os.environ), standing.is_workers
+    environment, was_worker = dict(os.environ), _starts_as_worker(settings, standing)
     try:
         run = _node_of(settings, standing)
         gc.freeze()  # the program stays: to look through it for garbage holds up every request
@@ -344,12 +344,16 @@ def _run_node(args: argparse.Namespace) -> int:
     return status
 
 
+def _starts_as_worker(settings: Settings, standing: DataDir) -> bool:
+    return standing.is_workers or (settings.role == "worker" and not standing.has_journal)
+
+
 def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[Any, Any, int]]:
     """Return what runs a member or a worker, loading no more than that takes.
 
     One that is given the other role begins in the one that it has, and changes when it can.
     """
-    if standing.is_workers or (settings.role == "worker" and not standing.has_journal):
+    if _starts_as_worker(settings, standing):
         from croncord.daemon.worker import serve_worker  # noqa: PLC0415  # see above
 
         check_worker(settings)
