@@ -132,6 +132,10 @@ async def _ask_to_join(
             hint="Run `croncord cluster join-token` on a member, then pass the token in CRONCORD_JOIN_TOKEN or with "
             "--join-token-file.",
         )
+    if secret and token:
+        log.warning(
+            "joining with the cluster secret; the join token, with its labels and reservation, is not used"
+        )
     is_worker = settings.role == "worker"  # nobody calls one
     request = JoinRequest(
         name=settings.name,

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from croncord.domain.run import LogInfo, Messages, milliseconds
-from croncord.errors import CronCordError
+from croncord.errors import CronCordError, Forbidden
 from croncord.frames import Frame, shown
 from croncord.messages import MessageReader
 from croncord.node import orphaned_attempt, rundir
@@ -103,6 +103,9 @@ class Supervision:
         note = ""
         try:
             await self._follow(spool)
+        except Forbidden as error:  # a worker's result was committed just before it was killed
+            note = f"could not store the run's logs: {error.message}"
+            log.info("the cluster no longer accepts logs for run %s", self.key.run_id)
         except CronCordError as error:  # the result counts more than its output
             log.exception("could not store the logs of run %s", self.key.run_id)
             note = f"could not store the run's logs: {error.message}"
@@ -210,6 +213,8 @@ class Supervision:
             try:
                 return await call()
             except CronCordError as error:
+                if isinstance(error, Forbidden) and self.shim.process() is None:
+                    raise
                 log.warning("cannot write the logs of run %s: %s", self.key.run_id, error)
                 if give_up_at is None and self.shim.process() is None:
                     give_up_at = time.monotonic() + STORE_SECONDS

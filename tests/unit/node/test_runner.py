@@ -19,7 +19,7 @@ import pytest
 from waiting import eventually
 
 from croncord.domain.run import Messages
-from croncord.errors import Conflict, NotFound, StoreError
+from croncord.errors import Conflict, Forbidden, NotFound, StoreError
 from croncord.frames import gap_bytes
 from croncord.node import order, supervision
 from croncord.node.rundir import read_json
@@ -352,6 +352,20 @@ async def test_a_store_that_goes_on_refusing_does_not_hold_the_result_for_ever(b
     _, end = await bench.run("echo lost; exit 3")
     assert (end.outcome, end.exit_code) == ("exited", 3)
     assert end.detail == "could not store the run's logs: the disk is full"
+
+
+async def test_logs_that_the_cluster_forbids_are_given_up_when_the_script_has_ended(
+    bench, monkeypatch
+):
+    monkeypatch.setattr(supervision, "_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(supervision, "STORE_SECONDS", float("inf"))
+
+    async def append(*_):
+        raise Forbidden("no access")
+
+    bench.logs.append = append
+    _, end = await bench.run("echo late; exit 3")
+    assert (end.exit_code, end.detail) == (3, "could not store the run's logs: no access")
 
 
 async def test_the_same_attempt_is_started_once(bench, tmp_path):
