@@ -17,7 +17,11 @@ async def test_a_session_of_the_node_s_own_token_ends_when_the_file_is_replaced(
     _, cookie = await access.sign_in_token(ADMIN_TOKEN, HERE)
     assert access.session(cookie, HERE).may("admin")
     replaced = AccessService(
-        access._state_client, office.services.people, office.services.audit_events, "0" * 64
+        access._state_client,
+        office.services.people,
+        office.services.audit_events,
+        "0" * 64,
+        policy=access._policy,
     )
     assert replaced.session(cookie, HERE) is None
 
