@@ -84,9 +84,7 @@
   when: inventory_hostname == croncord_first
 
 - name: Start the first host
-  ansible.builtin.systemd_service:
-    name: croncord.service
-    state: started
+  ansible.builtin.include_tasks: start.yml
   when: inventory_hostname == croncord_first
 
 - name: Detect whether the node uses TLS
@@ -97,9 +95,7 @@
   when: inventory_hostname == croncord_first
 
 - name: Start the other members with empty data directories
-  ansible.builtin.systemd_service:
-    name: croncord.service
-    state: started
+  ansible.builtin.include_tasks: start.yml
   when: inventory_hostname != croncord_first and not croncord_is_worker
 
 - name: Wait until all members are ready
@@ -117,9 +113,7 @@
       when: croncord_credentials.has_worker_keys | bool
 
     - name: Start the workers with empty data directories
-      ansible.builtin.systemd_service:
-        name: croncord.service
-        state: started
+      ansible.builtin.include_tasks: start.yml
 
     - name: Wait until the workers are connected
       ansible.builtin.include_tasks: ready.yml
