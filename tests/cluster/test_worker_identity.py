@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import http.client
 import re
 import shutil
 import socket
@@ -9,9 +10,7 @@ import ssl
 import subprocess
 import threading
 import time
-import urllib.error
-import urllib.request
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import msgspec
 import pytest
@@ -105,16 +104,22 @@ def credentials_on(fleet, worker):
     return key, {key.key, *words}
 
 
-def send(node, method, path, headers, body=None):
-    """Return the status and the final path of a request without the fleet's admin token."""
-    request = urllib.request.Request(node.url + path, body, headers, method=method)  # noqa: S310
+@pytest.fixture
+def send(fleet):
+    """Send a request without the fleet's admin token; returns the status and where it redirects to."""
+    node = fleet.nodes[0]
     context = ssl.create_default_context(cafile=node.ca)
-    try:
-        answer = urllib.request.urlopen(request, timeout=HANG_SECONDS, context=context)  # noqa: S310
-    except urllib.error.HTTPError as error:
-        answer = error
-    with answer:
-        return answer.status, answer.url.removeprefix(node.url)
+    address = node.url.removeprefix("https://")
+    connection = http.client.HTTPSConnection(address, timeout=HANG_SECONDS, context=context)
+
+    def request(method, path, headers, body=None):
+        connection.request(method, path, body, headers)
+        with connection.getresponse() as answer:
+            answer.read()
+            return answer.status, answer.headers.get("Location", "")
+
+    with closing(connection):
+        yield request
 
 
 async def web_routes(directory):
@@ -131,7 +136,7 @@ def test_a_worker_has_neither_the_cluster_secret_nor_job_secrets_on_its_disk(fle
     assert (stolen.data_dir / "worker.key").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, tmp_path):
+def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, send, tmp_path):
     unused = dict.fromkeys(("verifier", "clock", "logs", "receive_vitals", "hand_over"))
     internal = {(it.method, it.path) for it in (*peer_routes(**unused), join_route())}
     entries = (it.split() for it in re.split(r"[|\n]", FOR_MEMBERS) if it.strip())
@@ -160,11 +165,11 @@ def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, 
                 nonce=f"{number}{route}"[:64],
             )
             headers |= {"Authorization": f"Bearer {text}", KEY_HEADER: f"stolen {key.id} d i"}
-            status, reached = send(member, method, path, headers)
+            status, reached = send(method, path, headers)
             assert status in refused or reached.startswith("/login"), (method, route, status)
 
 
-def test_a_stolen_disk_admits_no_other_node(fleet, stolen):
+def test_a_stolen_disk_admits_no_other_node(fleet, stolen, send):
     _, credentials = credentials_on(fleet, stolen)
     for role in ("worker", "observer"):
         request = JoinRequest(
@@ -173,7 +178,7 @@ def test_a_stolen_disk_admits_no_other_node(fleet, stolen):
         for it in credentials:
             proof = {"token": it.decode()} if it.startswith(b"join_") else {"secret": it}
             body = JoinCall(request, now_ms=int(time.time() * 1000), **proof).body
-            assert send(fleet.nodes[0], "POST", "/internal/v1/join", {}, body)[0] in {401, 403}
+            assert send("POST", "/internal/v1/join", {}, body)[0] in {401, 403}
     assert fleet.nodes[0].call("GET", "/api/v1/nodes/new").status == 404
 
 

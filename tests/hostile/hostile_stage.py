@@ -21,6 +21,13 @@ PASSWORD = "a password for tests"
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 JSON = {"Content-Type": "application/json"}
 STEP = 1 << 20
+WITHOUT_TOKEN_USAGE = """
+from croncord.__main__ import main
+from croncord.service.token_usage import TokenUsage
+TokenUsage.note = lambda *_: None
+raise SystemExit(main())
+"""
+"""A token's first use on a UTC day changes the replicated state, which these tests expect unchanged."""
 
 
 class HostileFleet(Fleet):
@@ -28,6 +35,7 @@ class HostileFleet(Fleet):
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
+        self.running(("-c", WITHOUT_TOKEN_USAGE))
         last = self.nodes[-1]
         plain, last.name = last.name, NODE_NAME
         for node in self.nodes:
