@@ -408,7 +408,7 @@ class Worker:
                 await self._is_dismissed.wait()
         except (CronCordError, TimeoutError) as error:
             if not self._is_dismissed.is_set():
-                log.warning("could not deregister: %s", error or "timed out")
+                log.warning("could not deregister: %s", str(error) or "timed out")
 
     def _leave(self, notice: Dismissed) -> None:
         name = self._settings.name

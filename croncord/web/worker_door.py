@@ -122,7 +122,7 @@ class WorkerDoor:
             with lasting(request):
                 await connection.serve(worker)
         except (OSError, EOFError, ClientPayloadError) as error:
-            _log.info("lost the connection to %s: %s", name, error or "timed out")
+            _log.info("lost the connection to %s: %s", name, str(error) or "timed out")
         except CronCordError as error:
             _log.warning("closed the connection to %s: %s", name, error.message)
             await connection.refuse(error)
