@@ -6,7 +6,7 @@
     labels: "{{ croncord_labels }}"
     only_for: "{{ croncord_only_for or [] }}"
     seconds: "{{ croncord_ready_seconds }}"
-  delegate_to: "{{ croncord_contact or inventory_hostname }}"  # also evaluated when the task is skipped
+  delegate_to: "{{ croncord_contact | default(inventory_hostname, true) }}"  # also evaluated when the task is skipped
   register: croncord_join
   throttle: 5
   failed_when: false

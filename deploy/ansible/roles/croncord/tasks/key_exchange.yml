@@ -8,7 +8,7 @@
     data_dir: "{{ croncord_contact_data_dir }}"
     wait_for: "{{ ansible_play_batch | map('extract', croncord_names) | list }}"
     seconds: "{{ croncord_ready_seconds }}"
-  delegate_to: "{{ croncord_contact or inventory_hostname }}"  # also evaluated when the task is skipped
+  delegate_to: "{{ croncord_contact | default(inventory_hostname, true) }}"  # also evaluated when the task is skipped
   run_once: true
   when: croncord_contact | length > 0
 

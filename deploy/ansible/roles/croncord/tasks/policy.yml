@@ -24,5 +24,5 @@
         nodes: "{{ croncord_all_terms }}"
         require_keys: "{{ croncord_require_node_keys if croncord_require_node_keys | string else omit }}"
         seconds: "{{ croncord_ready_seconds }}"
-      delegate_to: "{{ croncord_contact or inventory_hostname }}"  # also evaluated when the task is skipped
+      delegate_to: "{{ croncord_contact | default(inventory_hostname, true) }}"  # also evaluated when the task is skipped
       when: croncord_contact | length > 0
