@@ -31,6 +31,8 @@ class NodeReports:
         """The last measurements of each node that reported here, and when (monotonic) they were made."""
         self._newest: deque[tuple[float, int]] = deque(maxlen=_INDEXES)
         """How much any node had applied by then (monotonic), at most once a second."""
+        self._registered_at: dict[str, float] = {}
+        """When (monotonic) each node last registered itself in the replicated state."""
         self._on_progress: Callable[[dict[str, float]], None] | None = None
 
     def on_progress(self, listener: Callable[[dict[str, float]], None]) -> None:
@@ -45,6 +47,10 @@ class NodeReports:
         self._note(msgspec.structs.replace(vitals, workers=()) if vitals.workers else vitals)
         self._tell_progress(before)
         return self.table()
+
+    def record_registration(self, name: str) -> None:
+        """Count a node's registration as a sign of life: it can precede the node's first report."""
+        self._registered_at[name] = self._clock.monotonic()
 
     def _note(self, vitals: Vitals) -> None:
         heard_at = self._clock.monotonic()
@@ -88,6 +94,7 @@ class NodeReports:
         now = self._clock.monotonic()
         self._offsets_ms.clear()
         self._newest.clear()
+        self._registered_at.clear()
         before = self._progress()
         self._latest = {report.vitals.name: (now - report.age_seconds, report) for report in table}
         self._tell_progress(before)
@@ -105,6 +112,8 @@ class NodeReports:
         for gone in self._latest.keys() - names:
             del self._latest[gone]
             self._offsets_ms.pop(gone, None)
+        for gone in self._registered_at.keys() - names:
+            del self._registered_at[gone]
 
     def _progress(self) -> dict[str, float]:
         told: dict[str, float] = {}
@@ -124,6 +133,8 @@ class NodeReports:
         """
         now = self._clock.monotonic()
         heard = {name: heard_at for name, (heard_at, _) in self._latest.items()}
+        for name, registered_at in self._registered_at.items():
+            heard[name] = max(registered_at, heard.get(name, since))
         return {name: max(0.0, now - max(since, heard.get(name, since))) for name in names}
 
     def quiet(self, names: Sequence[str], *, since: float, after: float) -> frozenset[str]:

@@ -20,7 +20,14 @@ from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.clock_commands import RescheduleJobs
 from croncord.state.command import LeaderCommand
-from croncord.state.commands import AnyCommand, AssignRuns, ConcludeRuns, DecideTicks, TriggerRun
+from croncord.state.commands import (
+    AnyCommand,
+    AssignRuns,
+    ConcludeRuns,
+    DecideTicks,
+    PutNode,
+    TriggerRun,
+)
 from croncord.state.level_apply import NeedsUpgrade
 from croncord.state.port import Replica, ReplicaStatus, nothing_follows
 from croncord.state.state import Outcome
@@ -222,6 +229,8 @@ class Dispatcher:
         after = self._limits.quiet_after_seconds
         return self._node_reports.quiet(names, since=self._elected_at, after=after)
 
-    def _on_applied(self, _index: int, command: AnyCommand, _outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+        if isinstance(command, PutNode) and outcome.refusal is None:
+            self._node_reports.record_registration(command.node.name)
         if not isinstance(command, LeaderCommand):
             self._news.set()

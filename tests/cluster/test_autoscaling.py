@@ -16,13 +16,6 @@ class Pool(GrowingFleet):
     def states(self):
         return {it["name"]: it["state"] for it in self["n1"].get("/api/v1/nodes")["items"]}
 
-    def is_complete(self):
-        """A new worker can be marked down until the leader has planned with its first reports."""
-        nodes = self["n1"].get("/api/v1/nodes")["items"]
-        return [it["state"] == "up" and (it["uptime_seconds"] or 0) > 3 for it in nodes] == [
-            True
-        ] * 4
-
     def runs(self):
         return self["n1"].get("/api/v1/runs?job=sweep&skipped=all&limit=500")["items"]
 
@@ -44,7 +37,7 @@ def test_workers_come_and_go_and_leave_nothing_behind(tmp_path):
         for worker in workers:
             pool.give(worker, token)
             worker.start()
-        wait_for(pool.is_complete, what="three workers")
+        wait_for(lambda: list(pool.states().values()) == ["up"] * 4, what="three workers")
         job = {"script": "true", "schedule": "@manual", "target": {"every_node": True}}
         member.post("/api/v1/jobs", {**job, "name": "sweep", "tags": ["web"]})
         member.post("/api/v1/jobs", {**job, "name": "other"})
@@ -68,7 +61,7 @@ def test_workers_come_and_go_and_leave_nothing_behind(tmp_path):
 
         for worker in workers[1:]:
             worker.start()
-        wait_for(pool.is_complete, what="three workers again")
+        wait_for(lambda: list(pool.states().values()) == ["up"] * 4, what="three workers again")
         assert pool.command("job", "run", "sweep", "--wait").returncode == 0
         ends = [(run["target"], run["reason"] or run["state"]) for run in pool.runs()]
         assert [end for end in ends if end[1] != "succeeded"] in ([], [("web3", "node_left")])

@@ -4,10 +4,10 @@ import asyncio
 
 import msgspec
 import pytest
-from builders import node, vitals
+from builders import NOON, node, vitals
 from waiting import HANG_SECONDS, eventually
 
-from croncord.clock import SystemClock
+from croncord.clock import ManualClock, SystemClock
 from croncord.cluster_clock import ClusterClock
 from croncord.domain.model import JobSpec
 from croncord.node.node_reports import NodeReports
@@ -83,4 +83,33 @@ async def test_the_leader_claims_for_a_node_only_after_the_node_has_caught_up(is
     deciding.cancel()
     await asyncio.wait([deciding])
     assert kinds == ([AssignRuns, ClaimRuns] if is_caught_up else [AssignRuns])
+    await replica.stop()
+
+
+async def test_a_node_that_has_just_registered_gets_the_node_timeout_for_its_first_report():
+    replica, machine = AskingReplica("n1"), ManualClock(NOON)
+    clock = ClusterClock(machine)
+    await replica.start()
+    dispatcher = Dispatcher(
+        name="n1", replica=replica, clock=clock, node_reports=NodeReports(clock)
+    )
+    await replica.propose(PutNode(at=NOON, node=node("n1")))
+    spec = JobSpec(name="job", script="true")
+    await replica.propose(PutJob(at=NOON, job_id="job", spec=spec, next_due=None))
+    await replica.propose(PutNode(at=NOON, node=node("old")))
+    deciding = asyncio.create_task(dispatcher.run())
+    await asyncio.sleep(0)
+    await eventually(lambda: replica.what_follows(TriggerRun(at=NOON, job_id="job", run_id="run")))
+    nodes = replica.state.nodes
+
+    await machine.advance(60)
+    await replica.propose(PutNode(at=clock.now(), node=node("new")))
+    await eventually(lambda: not nodes["old"].up, "a plan")
+    assert nodes["new"].up
+
+    await machine.advance(6)
+    dispatcher.report_arrived()
+    await eventually(lambda: not nodes["new"].up, "the timeout")
+    deciding.cancel()
+    await asyncio.wait([deciding])
     await replica.stop()
