@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Rolls CronCord out to real hosts and tells their story (10 to 20 minutes). Needs root, and in
+# Tests deployment on real hosts (about two hours on two cores). Needs root, and in
 # CRONCORD_TEST_HOSTS a program that makes the hosts; tests/support/ssh_hosts.py says what it must understand.
 #
 #   CRONCORD_TEST_HOSTS=/path/to/hosts tests/rollout/run.sh [pytest options]
