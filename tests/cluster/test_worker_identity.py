@@ -62,6 +62,7 @@ class WorkerFleet(TlsFleet):
         worker = self.machine(name, *arguments, **options)
         worker.start()
         wait_for(lambda: self.view(name).get("cpu_percent") is not None, what=f"{name} to report")
+        wait_for(lambda: self.view(name)["state"] != "joining", what=f"{name} to register")
         return worker
 
     def view(self, name):
