@@ -357,7 +357,10 @@ def what_is_stopped_stays_stopped(story) -> Found:
         run = account.seen.get(witness.key.run_id)
         if claimed is None or run is None:
             continue
-        for job_id in (witness.job_id, ""):
+        first = account.seen.get(run.flow, run)
+        # A cluster pause (the empty job ID) does not stop the later steps of a backfill.
+        scopes = (witness.job_id,) if first.trigger is Trigger.BACKFILL else (witness.job_id, "")
+        for job_id in scopes:
             said = "resumed"
             for at, what in account.stopped.get(job_id, ()):
                 if at <= claimed:
