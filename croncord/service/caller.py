@@ -8,6 +8,7 @@ not exist for the caller.
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import cached_property
 from types import MappingProxyType
 
 from croncord.domain.credentials import Grant, Role, Scope
@@ -64,10 +65,16 @@ class Caller:
     scopes: tuple[Scope, ...] = ()
     session: Session | None = field(default=None, compare=False, repr=False)
 
-    @property
+    @cached_property
     def is_limited(self) -> bool:
         """Whether there may be jobs that do not exist for the caller."""
         return bool(self.grants) and not any(not grant.tags for grant in self.grants)
+
+    @cached_property
+    def readable_tags(self) -> frozenset[str]:
+        """The tags of which a job needs one to exist for a limited caller."""
+        tags = {tag for grant in self.grants for tag in grant.tags}
+        return frozenset(tag for tag in tags if self.may_job("read", [tag]))
 
     @property
     def has_admin_role(self) -> bool:

@@ -90,13 +90,17 @@ def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
 
 def sees(caller: Caller, job: Job) -> bool:
     """Whether the job exists for the caller."""
+    if caller.is_limited:
+        return not caller.readable_tags.isdisjoint(job.spec.tags)
     return caller.may_job("read", job.spec.tags)
 
 
 def seen_jobs(state: ClusterState, caller: Caller) -> Iterator[Job]:
-    """Yield the jobs that exist for the caller."""
-    jobs = state.jobs.copy_entries().values()
-    return (job for job in jobs if not caller.is_limited or sees(caller, job))
+    """Yield the jobs that exist for the caller at the time of the call, oldest first."""
+    job_ids = job_ids_in_reach(state, caller)
+    if job_ids is None:
+        return iter(list(state.jobs.values()))
+    return iter([state.jobs[job_id] for job_id in state.tagged.in_table_order(job_ids)])
 
 
 def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
@@ -114,7 +118,7 @@ def is_own_trial(caller: Caller, run: Run) -> bool:
 
 def job_ids_in_reach(state: ClusterState, caller: Caller) -> frozenset[str] | None:
     """Return the ids of all jobs that the caller sees; None for no limit."""
-    return frozenset(job.id for job in seen_jobs(state, caller)) if caller.is_limited else None
+    return state.tagged.with_any(caller.readable_tags) if caller.is_limited else None
 
 
 def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collection[Run]:

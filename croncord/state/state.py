@@ -24,6 +24,7 @@ from croncord.domain.run import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.recent_runs import RecentRuns
 from croncord.state.table import Table
+from croncord.state.tag_index import TagIndex
 
 VERSIONS_KEPT = 20
 LOST_KEPT = 1000
@@ -117,6 +118,7 @@ class ClusterState(RecentRuns):
         """Names of jobs to the ids of those that run after them."""
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
+        self.tagged = TagIndex()
         self._by_job: dict[tuple[str, str], dict[str, Run]] = {}
         self._by_node: dict[str, dict[str, Run]] = {}
         self._by_flow: dict[str, dict[str, Run]] = {}
@@ -316,6 +318,7 @@ class ClusterState(RecentRuns):
         self.jobs[job.id] = job
         self._names[job.name] = job.id
         self._link(job)
+        self.tagged.put(job, old)
         was_due = None if old is None else old.next_due
         if was_due != job.next_due:
             if was_due is not None:
@@ -329,7 +332,7 @@ class ClusterState(RecentRuns):
         self.deleted[job.name] = ids[-DELETED_OF_NAME:]
         while len(self.deleted) > DELETED_KEPT:
             del self.deleted[next(iter(self.deleted))]
-        del self.jobs[job.id]
+        self.tagged.remove(self.jobs.pop(job.id))
         del self._names[job.name]
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
@@ -401,6 +404,7 @@ class ClusterState(RecentRuns):
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
         self._after, self.paused_jobs = {}, set()
+        self.tagged = TagIndex(self.jobs.values())
         for job in self.jobs.values():
             self._link(job)
         ticks = ((job.next_due, job.id) for job in self.jobs.values() if job.next_due is not None)
@@ -429,6 +433,7 @@ class ClusterState(RecentRuns):
         assert self._held == fresh._held, "held locks are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
+        assert self.tagged.contents() == fresh.tagged.contents(), "tags are indexed"
         assert self._ended == fresh._ended, "last runs are indexed"
         assert self._last_state == fresh._last_state, "last states are indexed"
         assert self.last_states == fresh.last_states, "last states are counted"
