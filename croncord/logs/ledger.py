@@ -4,6 +4,7 @@
     job_id, state, reason, node, trigger, flow:
               value, zero, run id    -> empty
     job_state job, zero, state, zero, run id -> empty; a lone zero: it is complete
+    counts    see `croncord.logs.ledger_counts`
 
 A page walks the indexes of all filters at once, from the newest down: whichever stands highest is
 moved to the others' position, so the cost is that of the rarest value (a leapfrog join, Veldhuizen
@@ -13,12 +14,12 @@ moved to the others' position, so the cost is that of the rarest value (a leapfr
 import asyncio
 import heapq
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from datetime import datetime
 from itertools import cycle, islice
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -27,6 +28,17 @@ from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
+from croncord.logs.job_limits import Keep, excess_records
+from croncord.logs.ledger_counts import (
+    COUNTS,
+    ROWS,
+    CountUpdate,
+    Digests,
+    is_complete,
+    scanned_parts,
+    stored_days,
+    stored_parts,
+)
 from croncord.logs.ledger_rows import (
     INDEXED,
     NOT_SKIPPED,
@@ -35,11 +47,11 @@ from croncord.logs.ledger_rows import (
     bounds,
     day_ids,
     day_of_id,
+    first_id,
     index_keys,
     matches,
     pack_run,
     pair_key,
-    stored_bytes,
     unpack_run,
     wanted_prefixes,
 )
@@ -47,7 +59,6 @@ from croncord.logs.newest_rows import NewestRows
 from croncord.logs.store import Reading, Store, Writing
 from croncord.ports import RunFilter
 
-ROWS: Final = "run"
 STEPS_MAX: Final = 50_000
 """A page gives up after so many index steps, about a tenth of a second, with what it has."""
 
@@ -55,7 +66,10 @@ PAGE_ROWS: Final = 300
 """What another node gets at a time."""
 
 INDEXED_AT_ONCE: Final = 5000
+COUNTED_AT_ONCE: Final = 20_000
+COUNTING_PAUSE_SECONDS: Final = 0.1
 
+_Result = TypeVar("_Result")
 _NOTHING = b""
 _COMPLETE = b"\0"
 _log = logging.getLogger(__name__)
@@ -69,26 +83,20 @@ class RunLedger(DayStore[Run | None]):
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
-        self.added: Counter[str] = Counter()
-        """Rows by job since somebody emptied it."""
-        self.added_idle: Counter[str] = Counter()
-        """Those of them that stand for ticks which never started."""
-        self.added_bytes: Counter[str] = Counter()
-        """Bytes of output of these rows."""
+        self._changed_jobs: set[str] = set()
+        self._has_damage = False
+        """A record was found corrupted, which the stored checksums do not show to other nodes."""
         self._newest = NewestRows(lambda job_id, n: self.page(RunFilter(job_id=job_id), limit=n))
 
     @classmethod
     def _open(cls, path: Path) -> Store:
-        store = Store(path, [ROWS, *INDEXED, PAIR])
+        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS])
         _complete_pairs(store)
         return store
 
     def put(self, rows: Sequence[Run]) -> None:
         """Write rows; a row of the same id is replaced. Durable within the commit window."""
         for run in rows:
-            self.added[run.job_id] += 1
-            self.added_idle[run.job_id] += run.never_started
-            self.added_bytes[run.job_id] += stored_bytes(run)
             self._newest.put(run)
         self._write({run.id.encode(): run for run in rows})
         self._let_go()
@@ -116,9 +124,13 @@ class RunLedger(DayStore[Run | None]):
         try:
             return unpack_run(value)
         except DamagedError as error:
-            _log.error("%s", error)
-            self.lacks_rows.set()
+            self._note_damage(str(error))
             return None
+
+    def _note_damage(self, message: str) -> None:
+        _log.error("%s", message)
+        self._has_damage = True
+        self.lacks_rows.set()
 
     def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return at most `limit` rows, newest nominal time first, with ids below `before`.
@@ -161,6 +173,91 @@ class RunLedger(DayStore[Run | None]):
         first, last = day_ids(day)
         return first.encode(), last.encode()
 
+    async def days(self) -> Digests:
+        """Return the number of records on disk of each UTC day, `YYYYMMDD`, and their checksum."""
+        stored = self._stored_digests(stored_days)
+        return await super().days() if stored is None else stored
+
+    async def parts(self, day: str) -> Digests:
+        """Return the same as `days` for the parts of one day, by ID prefix."""
+        stored = self._stored_digests(lambda reading: stored_parts(reading, day))
+        if stored is not None:
+            return stored
+        return await asyncio.to_thread(self._read, lambda reading: scanned_parts(reading, day))
+
+    async def verify(self, day: str) -> None:
+        """Read the records of a day. If any is corrupted, have it fetched from another node."""
+
+        def is_intact(reading: Reading) -> bool:
+            try:
+                stored = stored_parts(reading, day)
+            except DamagedError:
+                return False
+            return not is_complete(reading) or stored == scanned_parts(reading, day)
+
+        if not await asyncio.to_thread(self._read, is_intact):
+            self._day_counts.pop(day, None)
+            self._note_damage(f"the run records of day {day} do not match their checksum")
+            await self._discard_counts()
+
+    def _stored_digests(self, read: Callable[[Reading], Digests]) -> Digests | None:
+        """Return None if the digests must be computed from the records."""
+        with suppress(DamagedError), self._store.read() as reading:
+            if not self._has_damage and is_complete(reading):
+                return read(reading)
+        return None
+
+    def _read(self, work: Callable[[Reading], _Result]) -> _Result:
+        with self._store.read() as reading:
+            return work(reading)
+
+    def take_changed_jobs(self) -> set[str]:
+        """Return the jobs whose records were written to disk since the last call."""
+        changed, self._changed_jobs = self._changed_jobs, set()
+        return changed
+
+    async def excess(self, limits: Mapping[str, Keep], until: datetime) -> list[str]:
+        """Return the IDs of the records on disk that exceed these jobs' limits on runs and bytes.
+
+        Records scheduled at or after `until` do not count. Missing counts are built first.
+        Raises StoreError.
+        """
+        end = first_id(until)
+
+        def find(reading: Reading) -> list[str] | None:
+            if not is_complete(reading):
+                return None
+            found = (excess_records(reading, job_id, keep, end) for job_id, keep in limits.items())
+            return [key.decode() for keys in found for key in keys]
+
+        try:
+            while (found := await asyncio.to_thread(self._read, find)) is None:
+                while not await self._writer.between_batches(self._count_more):
+                    await asyncio.sleep(COUNTING_PAUSE_SECONDS)
+        except DamagedError:
+            await self._discard_counts()
+            raise
+        return found
+
+    def _count_more(self) -> bool:
+        with self._change() as (_, counts):
+            return counts.extend(COUNTED_AT_ONCE)
+
+    async def _discard_counts(self) -> None:
+        def discard() -> None:
+            with self._change() as (_, counts):
+                counts.discard()
+
+        await self._writer.between_batches(discard)
+
+    @contextmanager
+    def _change(self) -> Iterator[tuple[Writing, CountUpdate]]:
+        """Begin a write transaction. One that begins in any other way invalidates the counts."""
+        with self._store.write() as writing:
+            counts = CountUpdate(writing)
+            yield writing, counts
+            counts.save()
+
     async def rows_from(self, first: str, last: str) -> list[Run]:
         """Return rows on disk from the id `first` to below `last`, oldest first: some hundred."""
         rows = await asyncio.to_thread(self.rows, first.encode(), last.encode(), PAGE_ROWS)
@@ -180,9 +277,13 @@ class RunLedger(DayStore[Run | None]):
                 key = prefix + b"\1"
 
     def _commit(self, batch: Mapping[bytes, Run | None]) -> None:
-        with self._store.write() as writing:
+        with self._change() as (writing, counts):
             for key, run in batch.items():
-                _replace(writing, key, run)
+                _replace(writing, counts, key, run)
+
+    def _settle(self, batch: Mapping[bytes, Run | None]) -> None:
+        super()._settle(batch)
+        self._changed_jobs.update(run.job_id for run in batch.values() if run is not None)
 
     def _relief(self) -> Callable[[], None] | None:
         changes = {**self._in_flight, **self._waiting}
@@ -209,25 +310,31 @@ def _complete_pairs(store: Store) -> None:
         first = rows[-1][0] + b"\0"
 
 
-def _replace(writing: Writing, key: bytes, run: Run | None) -> None:
-    value = writing.get(ROWS, key)
-    old = _index_keys(value) if value is not None else set()
-    new = set(index_keys(run)) if run is not None else set()
+def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None) -> None:
+    stored = writing.get(ROWS, key)
+    value = b"" if run is None else pack_run(run)
+    if run is not None and value == stored:
+        return
+    old: set[tuple[str, bytes]] = set()
+    new: set[tuple[str, bytes]] = set()
+    if stored is not None:
+        try:
+            replaced = unpack_run(stored)
+        except DamagedError:
+            counts.discard()  # its index entries remain; readers skip entries without a record
+        else:
+            old.update(index_keys(replaced))
+            counts.change(key, stored, replaced, -1)
+    if run is None:
+        writing.delete(ROWS, key)
+    else:
+        writing.put(ROWS, key, value)
+        new.update(index_keys(run))
+        counts.change(key, value, run, 1)
     for field, entry in old - new:
         writing.delete(field, entry)
     for field, entry in new - old:
         writing.put(field, entry, _NOTHING)
-    if run is not None:
-        writing.put(ROWS, key, pack_run(run))
-    else:
-        writing.delete(ROWS, key)
-
-
-def _index_keys(value: bytes) -> set[tuple[str, bytes]]:
-    try:
-        return set(index_keys(unpack_run(value)))
-    except DamagedError:
-        return set()  # its entries stay behind; a page passes over what has no row
 
 
 def _in_reach(reading: Reading, where: RunFilter, low: bytes, high: bytes) -> Iterator[bytes]:

@@ -11,32 +11,28 @@ day that only some jobs keep, the others' outputs are deleted one by one.
 Everything is done in small bites between which writers go on.
 """
 
-import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
 
-import msgspec
-
 from croncord.clock import Clock
 from croncord.domain import model
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
 from croncord.domain.run import Run
 from croncord.errors import StoreError
 from croncord.logs.budget import EARLY
+from croncord.logs.job_limits import Keep
 from croncord.logs.keys import day_of, day_start
 from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_rows import first_id, stored_bytes
+from croncord.logs.ledger_rows import first_id
 from croncord.logs.local import DELETED_AT_ONCE, LocalLogs
-from croncord.pacing import checkpoint
+from croncord.pacing import paced
 from croncord.ports import LogKey, RunFilter
 
 PASS_SECONDS: Final = 60.0
-FAILURES: Final = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
+JOBS_AT_ONCE: Final = 200
 SOON: Final = timedelta(minutes=15)
 """Rows of later times are not counted: a clock that is ahead makes thousands, and they would push out
 what really ran before they are taken back."""
@@ -46,58 +42,10 @@ Wishes = Mapping[str, model.Retention]
 """What the jobs say that say anything, by job id."""
 
 
-class Keep(msgspec.Struct, frozen=True, kw_only=True):
-    """How much is kept of a job that says nothing about it."""
-
-    days: int = 90
-    runs_per_job: int = 1000
-    """Of runs, and as many ticks that never started, which push out no run."""
-    failures_per_job: int = 100
-    """Of runs that failed, also when newer ones fill `runs_per_job`."""
-    bytes_per_job: int = 10 * 1024**3
-    """Of output, before compression."""
-
-    def of(self, wish: model.Retention | None) -> "Keep":
-        """Return how much is kept of a job that says this."""
-        if wish is None:
-            return self
-        return Keep(
-            days=wish.days or self.days,
-            runs_per_job=wish.runs or self.runs_per_job,
-            failures_per_job=self.failures_per_job if wish.failures is None else wish.failures,
-            bytes_per_job=wish.bytes or self.bytes_per_job,
-        )
-
-
 def wishes(jobs: Iterable[Job]) -> Wishes:
-    """Return what those jobs say that say anything about what is kept of them."""
-    return {job.id: job.spec.retention for job in jobs if job.spec.retention != model.Retention()}
-
-
-class Quota:
-    """Tells which rows of one job are kept. It is shown all of them, the newest first."""
-
-    def __init__(self, keep: Keep) -> None:
-        self._keep = keep
-        self.runs = self.never_started = self.bytes = 0
-        self._failures = 0
-        self._is_full = False
-
-    def keeps(self, run: Run) -> bool:
-        """Whether this row is kept."""
-        if run.never_started:
-            self.never_started += 1
-            return self.never_started <= self._keep.runs_per_job
-        self._failures += run.state in FAILURES
-        size = self.bytes + stored_bytes(run)
-        fits = size <= self._keep.bytes_per_job or not self.runs
-        # What is older than the first one over a limit goes too, however small, if it did not fail.
-        self._is_full = self._is_full or not fits or self.runs >= self._keep.runs_per_job
-        is_failure = run.state in FAILURES and self._failures <= self._keep.failures_per_job
-        if not fits or (self._is_full and not is_failure):
-            return False
-        self.runs, self.bytes = self.runs + (not self._is_full), size
-        return True
+    """Return the retention settings of the jobs that have any."""
+    default = model.Retention()
+    return {job.id: job.spec.retention for job in jobs if job.spec.retention != default}
 
 
 class Retention:
@@ -121,12 +69,14 @@ class Retention:
         self._wishes = wishes
         self._stop_copying = stop_copying
         self._active_runs = active_runs
-        self._told: Wishes = {}
-        """What the jobs said at the last pass."""
-        self._kept: dict[str, tuple[int, int, int]] = {}
-        """Runs, ticks that never started, and bytes of each job, as counted last."""
+        self._applied: Wishes | None = None
+        """The jobs' settings at the last pass; None before the first one."""
+        self._unchecked: set[str] = set()
+        """Jobs that may exceed their limits on runs and bytes."""
         self._aged: dict[str, datetime] = {}
         """Up to when each job's rows were deleted for their age."""
+        self._aged_by: tuple[object, ...] = ()
+        """The settings and dates from which `_aged` was computed."""
 
     async def run(self) -> None:
         """Look again and again; cancel to stop."""
@@ -140,16 +90,23 @@ class Retention:
 
     async def apply(self) -> None:
         """Delete all that is not to be kept. Raises StoreError."""
-        told = self._wishes()
-        await self._by_age()
-        await self._by_age_of_job(told)
-        await self._by_job(told)
-        self._told = told
+        settings = self._wishes()
+        oldest = self._oldest(settings)
+        await self._by_age(oldest)
+        await self._by_age_of_job(settings, oldest)
+        try:
+            await self._by_job(settings)
+        except StoreError:
+            await self._by_room()  # building the counts needs free space
+            raise
         await self._by_room()
 
     def oldest(self) -> datetime:
         """Return the first instant of what any job keeps."""
-        longest = max((wish.days or 0 for wish in self._wishes().values()), default=0)
+        return self._oldest(self._wishes())
+
+    def _oldest(self, settings: Wishes) -> datetime:
+        longest = max((setting.days or 0 for setting in settings.values()), default=0)
         by_age = oldest_kept(self._clock.now(), max(self._keep.days, longest))
         return min(by_age, self._needed_since())
 
@@ -162,8 +119,7 @@ class Retention:
         times = (run.nominal_time for run in self._active_steps())
         return oldest_kept(min(times, default=self._clock.now()), 0)
 
-    async def _by_age(self) -> None:
-        oldest = self.oldest()
+    async def _by_age(self, oldest: datetime) -> None:
         first = f"blocks-{oldest:%Y%m%d}"
         for day in await self._days():
             if day < first:
@@ -173,24 +129,27 @@ class Retention:
         while rows := await self._local.in_thread(lambda: self._ledger.rows(b"", limit, _AT_ONCE)):
             await self._ledger.delete([run_id.decode() for run_id, _ in rows])
 
-    async def _by_age_of_job(self, told: Wishes) -> None:
+    async def _by_age_of_job(self, settings: Wishes, longest: datetime) -> None:
         """Delete what is too old for its own job, though others keep as old ones."""
-        now, longest, needed = self._clock.now(), self.oldest(), self._needed_since()
-        jobs: Iterable[str] = told
-        if longest < oldest_kept(now, self._keep.days):
-            jobs = await self._local.in_thread(self._ledger.job_ids)
-        for job_id in jobs:
-            oldest = min(needed, oldest_kept(now, self._keep.of(told.get(job_id)).days))
-            if oldest <= longest or self._aged.get(job_id) == oldest:
-                continue
-            where = RunFilter(job_id=job_id, until=oldest)
-            while rows := self._ledger.page(where, limit=_AT_ONCE):
-                await self._delete(rows)
-                self._kept.pop(job_id, None)
-            self._aged[job_id] = oldest
-            await asyncio.sleep(0)
-        self._aged = {job_id: at for job_id, at in self._aged.items() if job_id in jobs}
-        await self._drop_empty_days(min(needed, oldest_kept(now, self._keep.days)))
+        now, needed = self._clock.now(), self._needed_since()
+        default = oldest_kept(now, self._keep.days)
+        inputs = (settings, longest, needed, default)
+        if inputs != self._aged_by:
+            jobs: Iterable[str] = settings
+            if longest < default:
+                jobs = await self._local.in_thread(self._ledger.job_ids)
+            aged = {}
+            async for job_id in paced(jobs):
+                oldest = min(needed, oldest_kept(now, self._keep.of(settings.get(job_id)).days))
+                if oldest <= longest:
+                    continue
+                if self._aged.get(job_id) != oldest:
+                    where = RunFilter(job_id=job_id, until=oldest)
+                    while rows := self._ledger.page(where, limit=_AT_ONCE):
+                        await self._delete(rows)
+                aged[job_id] = oldest
+            self._aged, self._aged_by = aged, inputs
+        await self._drop_empty_days(min(needed, default))
 
     async def _drop_empty_days(self, before: datetime) -> None:
         disk = self._local.disk
@@ -210,37 +169,29 @@ class Retention:
         days |= {day_of(raw_key) for raw_key, _ in rows}
         return sorted(days)
 
-    async def _by_job(self, told: Wishes) -> None:
-        added, self._ledger.added = self._ledger.added, Counter()
-        idle, self._ledger.added_idle = self._ledger.added_idle, Counter()
-        sizes, self._ledger.added_bytes = self._ledger.added_bytes, Counter()
-        jobs = {*added, *(job_id for job_id in told if told[job_id] != self._told.get(job_id))}
-        if not self._kept:
-            jobs |= set(await self._local.in_thread(self._ledger.job_ids))
-        for job_id in jobs:
-            await checkpoint()
-            keep = self._keep.of(told.get(job_id))
-            runs, never_started, size = self._kept.get(job_id, (0, 0, 0))
-            never_started += idle[job_id]
-            runs, size = runs + added[job_id] - idle[job_id], size + sizes[job_id]
-            is_over = max(runs, never_started) > keep.runs_per_job or size > keep.bytes_per_job
-            if is_over or job_id not in self._kept:
-                quota = await self._trim(job_id, keep)
-                runs, never_started, size = quota.runs, quota.never_started, quota.bytes
-            self._kept[job_id] = runs, min(never_started, keep.runs_per_job), size
+    async def _by_job(self, settings: Wishes) -> None:
+        """Apply the limits on runs and bytes to the jobs whose records or settings changed."""
+        self._unchecked |= self._ledger.take_changed_jobs()
+        if self._applied is None:
+            self._unchecked.update(await self._local.in_thread(self._ledger.job_ids))
+        else:
+            changed = settings.items() ^ self._applied.items()
+            self._unchecked.update(job_id for job_id, _ in changed)
+        self._applied = settings
+        jobs = list(self._unchecked)
+        for first in range(0, len(jobs), JOBS_AT_ONCE):
+            batch = jobs[first : first + JOBS_AT_ONCE]
+            limits = {job_id: self._keep.of(settings.get(job_id)) for job_id in batch}
+            await self._trim(await self._ledger.excess(limits, self._clock.now() + SOON))
+            self._unchecked.difference_update(batch)
 
-    async def _trim(self, job_id: str, keep: Keep) -> Quota:
-        """Delete what a job has too much; returns what was counted."""
-        quota = Quota(keep)
-        before = ""
-        where = RunFilter(job_id=job_id, until=self._clock.now() + SOON)
-        while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
-            before = rows[-1].id
-            if excess := [run for run in rows if not quota.keeps(run)]:
-                needed = {run.flow_id for run in self._active_steps()}
-                await self._delete([run for run in excess if run.flow_id not in needed])
-            await asyncio.sleep(0)
-        return quota
+    async def _trim(self, run_ids: list[str]) -> None:
+        """Delete these runs, except those that an active workflow run needs."""
+        for first in range(0, len(run_ids), _AT_ONCE):
+            batch = run_ids[first : first + _AT_ONCE]
+            runs = [run async for run_id in paced(batch) if (run := self._ledger.get(run_id))]
+            needed = {run.flow_id for run in self._active_steps()}
+            await self._delete([run for run in runs if run.flow_id not in needed])
 
     async def _delete(self, runs: list[Run]) -> None:
         # Under 0 are the files that a run was given.
@@ -248,7 +199,7 @@ class Retention:
         keys = [key for output in outputs for key in (output, output.files)]
         for key in keys:
             self._stop_copying(key)
-        held = [key for key in keys if self._local.row(key) is not None]
+        held = [key async for key in paced(keys) if self._local.row(key) is not None]
         if held:
             await self._local.delete(held)
         if runs:

@@ -30,6 +30,12 @@ class Reading:
         self._transaction = transaction
         self._tables = tables
 
+    @property
+    def id(self) -> int:
+        """The number of the last committed transaction, or of this one if it writes."""
+        number: int = self._transaction.id()
+        return number
+
     def get(self, table: str, key: bytes) -> bytes | None:
         """Return the value of a key, None when there is none."""
         value: bytes | None = self._transaction.get(key, db=self._tables[table])
@@ -63,6 +69,10 @@ class Writing(Reading):
     def delete(self, table: str, key: bytes) -> None:
         """Remove a key, if it is there."""
         self._transaction.delete(key, db=self._tables[table])
+
+    def clear(self, table: str) -> None:
+        """Remove all keys."""
+        self._transaction.drop(self._tables[table], delete=False)
 
     def delete_prefix(self, table: str, prefix: bytes, *, first: bytes = b"") -> None:
         """Remove all keys that begin so, from `first` on."""

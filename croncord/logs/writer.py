@@ -16,6 +16,7 @@ from typing import Final, Generic, TypeVar
 from croncord.errors import StoreError
 
 Batch = TypeVar("Batch")
+_Result = TypeVar("_Result")
 
 WINDOW_SECONDS: Final = 0.04
 HURRIED_WINDOW_SECONDS: Final = 0.005
@@ -84,6 +85,10 @@ class GroupWriter(Generic[Batch]):
         self._hurry.set()
         self._wanted.set()
         await done
+
+    async def between_batches(self, work: Callable[[], _Result]) -> _Result:
+        """Run `work` once in the writer's thread. `close` waits for it."""
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     async def close(self) -> None:
         """Write what waits, once more if the disk refuses, and stop the thread."""
