@@ -29,6 +29,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it can hold runs to `limits.cpu_percent`."""
     progress: dict[str, float] = {}
     """What running scripts told as `::progress`, in percent by run id; not of very many."""
+    script_seconds: dict[str, float] = {}
+    """For how long each running script has run, by run id. Only the leader keeps it."""
     groups_lack: str = ""
     """Why its runs have no control group or one without all limits; empty when they have it all."""
     daemon_user: str = ""
@@ -49,6 +51,15 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Of a worker: the member that it is connected to."""
     workers: tuple["Vitals", ...] = ()
     """Of a member: what the workers connected to it have reported meanwhile."""
+
+
+class RunningScripts(msgspec.Struct, frozen=True, kw_only=True):
+    """The scripts that were running on a node when it last reported."""
+
+    at: datetime
+    """In the leader's time."""
+    seconds: dict[str, float]
+    """For how long each had run, by run id."""
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):

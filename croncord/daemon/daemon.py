@@ -329,6 +329,7 @@ class Daemon(BackgroundParts):
             clock=clock.machine,
             groups=groups,
             progress=runner.progress,
+            script_seconds=runner.script_seconds,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
             checks=lambda: (*disk_check.look(), *outputs.health.checks(), *identity.checks()),
             counts=lambda: replica.status().counts,

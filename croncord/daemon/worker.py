@@ -192,6 +192,7 @@ class Worker:
             clock=self._clock,
             groups=groups,
             progress=self._runner.progress,
+            script_seconds=self._runner.script_seconds,
             clock_offset_ms=self._attachment.ahead_of_leader_ms,
         )
         self._agent = Agent(

@@ -134,7 +134,7 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
     if run.reason is Reason.REPLACED:  # its successor waits for the lock from the end of the queue
         return run.state is RunState.SKIPPED and bool(run.locks)
     scope = overlap_scope(job.spec.target, run.target)
-    return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL) and any(
+    return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY) and any(
         other.is_open
         and not (other.is_later or other.awaits_approval)
         and gates_of(other).overlap != "own_limit"

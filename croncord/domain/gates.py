@@ -160,4 +160,4 @@ def queues(run: Run) -> bool:
     overlap = gates_of(run).overlap
     if overlap == "queue_with_inputs":
         return bool(run.environment or run.secrets or run.given or run.approval)
-    return overlap != "policy"
+    return overlap != "policy" or run.waits_deferred

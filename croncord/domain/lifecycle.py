@@ -159,10 +159,12 @@ class Reason(StrEnum):
     """The requester of a delayed run could no longer run the job when it was due. Since level 4."""
     NODE_LEFT = "node_left"
     """An ephemeral worker left before it started its share of an every-node job. Since level 4."""
+    CLUSTER_DELAY = "cluster_delay"
+    """The previous run was still active only because the cluster was late. Since level 4."""
 
 
 _SINCE_2 = since(2, "clock_set_back", "refused")
-_SINCE_4 = since(4, "outside_dates", "permission_revoked", "node_left")
+_SINCE_4 = since(4, "outside_dates", "permission_revoked", "node_left", "cluster_delay")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
 """A reason as a field of what is agreed."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]

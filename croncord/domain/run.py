@@ -206,6 +206,8 @@ class Run(Value, frozen=True, kw_only=True):
     """Who asked, for manual runs."""
     is_later: Annotated[bool, since(2)] = False
     """Asked for a later time, which has not come: it is in nobody's way, and follows its job until then."""
+    is_deferred: Annotated[bool, since(4)] = False
+    """Scheduled while another run was active; see `croncord.domain.deferral`."""
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Its parameters, and variables for this run only."""
     secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
@@ -311,6 +313,11 @@ class Run(Value, frozen=True, kw_only=True):
         """Whether it waits for its turn or for a node."""
         is_free = self.state is RunState.PENDING and self.node is None
         return is_free and not self.awaits_approval
+
+    @property
+    def waits_deferred(self) -> bool:
+        """Whether it is a deferred run that has never been assigned, and may still be skipped."""
+        return self.is_deferred and self.attempt == 1 and self.is_queued
 
     @property
     def awaits_approval(self) -> bool:

@@ -283,6 +283,9 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.OVERLAP: _plain(
             "the previous run was still active, and the concurrency policy is skip"
         ),
+        Reason.CLUSTER_DELAY: _plain(
+            "the cluster was late with the previous run, and this one could not wait any longer"
+        ),
         Reason.PAUSED: _plain("the job was paused"),
         Reason.CLUSTER_PAUSED: _plain("the cluster was paused"),
         Reason.CALENDAR: _plain("a calendar of the job does not allow this time"),

@@ -29,6 +29,7 @@ NOT_SKIPPED: Final = tuple(sorted({*RunState} - OPEN_STATES - {RunState.SKIPPED}
 SKIPPING: Final = (
     Reason.CALENDAR,
     Reason.CLOCK_SET_BACK,
+    Reason.CLUSTER_DELAY,
     Reason.CLUSTER_PAUSED,
     Reason.DELETED,
     Reason.DEPENDENCY_FAILED,

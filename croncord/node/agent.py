@@ -130,7 +130,7 @@ class Agent:
 
         Before that, the node cannot distinguish such a run from one that it started before a reboot.
         """
-        return self._is_caught_up and self._has_identity()
+        return self._is_caught_up and self._has_identity() and not self._is_draining
 
     async def run(self) -> None:
         """Take care of this node's runs for ever; cancel to stop. Scripts go on then."""

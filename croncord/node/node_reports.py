@@ -5,18 +5,20 @@ vitals, at most a report old. Nothing here is replicated.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import timedelta
 from typing import Final
 
 import msgspec
 
 from croncord.clock import Clock
-from croncord.vitals import NodeReport, Vitals
+from croncord.vitals import NodeReport, RunningScripts, Vitals
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
 """A clock this far behind is believed only after `_SPAN_SECONDS`."""
 _SPAN_SECONDS: Final = 2.5
+_OLDEST: Final = timedelta(hours=1)
 _INDEXES: Final = 600
 """Seconds for which it is remembered how far the cluster was."""
 
@@ -33,6 +35,7 @@ class NodeReports:
         """How much any node had applied by then (monotonic), at most once a second."""
         self._registered_at: dict[str, float] = {}
         """When (monotonic) each node last registered itself in the replicated state."""
+        self._scripts: dict[str, RunningScripts] = {}
         self._on_progress: Callable[[dict[str, float]], None] | None = None
 
     def on_progress(self, listener: Callable[[dict[str, float]], None]) -> None:
@@ -57,6 +60,14 @@ class NodeReports:
         offset_ms = vitals.clock_offset_ms
         if offset_ms is None:
             offset_ms = self._estimated_offset_ms(vitals, heard_at)
+        self._scripts.pop(vitals.name, None)
+        if vitals.script_seconds:
+            # From its arrival if the node's clock is too far off to compute with.
+            at = self._clock.now()
+            age = at - vitals.at + timedelta(milliseconds=offset_ms)
+            at -= age if abs(age) < _OLDEST else timedelta()
+            self._scripts[vitals.name] = RunningScripts(at=at, seconds=vitals.script_seconds)
+            vitals = msgspec.structs.replace(vitals, script_seconds={})
         report = NodeReport(
             vitals=vitals,
             age_seconds=0.0,
@@ -94,6 +105,7 @@ class NodeReports:
         now = self._clock.monotonic()
         self._offsets_ms.clear()
         self._newest.clear()
+        self._scripts.clear()
         self._registered_at.clear()
         before = self._progress()
         self._latest = {report.vitals.name: (now - report.age_seconds, report) for report in table}
@@ -112,6 +124,7 @@ class NodeReports:
         for gone in self._latest.keys() - names:
             del self._latest[gone]
             self._offsets_ms.pop(gone, None)
+            self._scripts.pop(gone, None)
         for gone in self._registered_at.keys() - names:
             del self._registered_at[gone]
 
@@ -143,6 +156,10 @@ class NodeReports:
         return frozenset(
             name for name in names if name not in self._latest or self._latest[name][0] < at_least
         )
+
+    def scripts(self) -> Mapping[str, RunningScripts]:
+        """Return the scripts that each node last reported as running."""
+        return self._scripts
 
     def pressed(self) -> dict[str, str]:
         """Nodes that take no new runs, and what they are short of."""

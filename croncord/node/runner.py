@@ -102,6 +102,15 @@ class ProcessRunner:
                     break
         return told
 
+    def script_seconds(self) -> dict[str, float]:
+        """Return for how long each running script has run, by run id."""
+        return {
+            key.run_id: seconds
+            for key, attempt in self._attempts.items()
+            if attempt.launched.is_set() and not attempt.end.done()
+            if (seconds := attempt.supervision.shim.script_seconds()) is not None
+        }
+
     async def start(self) -> list[LogKey]:
         """Start the zygote; adopt the attempts of an earlier life and return them."""
         keys = await asyncio.to_thread(self._survey)

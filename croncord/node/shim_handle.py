@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import logging
+import os
 import signal
+import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
@@ -33,6 +35,32 @@ class ShimHandle:
         """What it says about itself. Set it early: a script may remove the file that says so."""
         self.forced_at: datetime | None = None
         """When it was ended by force because it did not answer."""
+        self._script_started: float | None = None
+        """On the monotonic clock, once it is known."""
+
+    def script_seconds(self) -> float | None:
+        """Return for how long its script has run; None if it has ended.
+
+        Called for every run once a second, so only the first call reads files.
+        """
+        if self._script_started is None:
+            with contextlib.suppress(OSError):
+                self._script_started = self._find_script_start()
+        if self._script_started is None or self.meta is None:
+            return None
+        try:
+            os.kill(self.meta["pid"], 0)
+        except OSError:
+            return None
+        return time.monotonic() - self._script_started
+
+    def _find_script_start(self) -> float | None:
+        if self.process() is None:
+            return None
+        started_ms = (rundir.read_json(str(self._directory), rundir.MAIN) or {}).get("started_ms")
+        # The script may have removed or changed the file.
+        is_known = isinstance(started_ms, int) and 0 < started_ms <= time.time() * 1000
+        return time.monotonic() - (time.time() - started_ms / 1000 if is_known else 0.0)
 
     def process(self) -> Process | None:
         """Return the shim's process while it lives."""

@@ -32,6 +32,7 @@ class VitalsProbe:
         clock: Clock,
         groups: CgroupRoot,
         progress: Callable[[], dict[str, float]] = dict,
+        script_seconds: Callable[[], dict[str, float]] = dict,
         certificate_end: Callable[[], datetime | None] = lambda: None,
         clock_offset_ms: Callable[[], int | None] = lambda: None,
         checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
@@ -39,15 +40,16 @@ class VitalsProbe:
     ) -> None:
         """Take the machine's own clock, and where to ask for the rest.
 
-        `progress` tells what running scripts said of theirs, by run id; `clock_offset_ms` how much the
-        machine's clock is ahead of the leader's time; `checks` what is wrong with the node, and `counts`
-        whether it may vote if it is a voter.
+        `progress` tells what running scripts said of theirs, by run id, and `script_seconds` for how
+        long they have run; `clock_offset_ms` how much the machine's clock is ahead of the leader's time;
+        `checks` what is wrong with the node, and `counts` whether it may vote if it is a voter.
         """
         self._checks = checks
         self._counts = counts
         self._clock_offset_ms = clock_offset_ms
         self._groups = groups
         self._progress = progress
+        self._script_seconds = script_seconds
         self._certificate_end = certificate_end
         self._name = name
         self._version = version
@@ -91,6 +93,7 @@ class VitalsProbe:
             version=self._version,
             pressure=self.pressure,
             progress=self._progress(),
+            script_seconds=self._script_seconds(),
             holds_cpu=self._groups.holds_cpu,
             groups_lack=self._groups.lacking,
             daemon_user=self._daemon_user,

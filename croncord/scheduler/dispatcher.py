@@ -7,6 +7,7 @@ refuses those of an older one.
 import asyncio
 import contextlib
 import logging
+from collections import deque
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
@@ -16,6 +17,7 @@ from croncord.cluster_clock import ClusterClock
 from croncord.domain.level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports
+from croncord.scheduler.early_claims import early_claims
 from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.clock_commands import RescheduleJobs
@@ -40,6 +42,8 @@ FIRST_REPORTS_SECONDS = 0.25
 """A new leader waits at most that long for the reports of half of the others."""
 POSTPONE_SECONDS = 5.0
 """Jobs whose ticks could not be decided are left out of plans for at most that long."""
+SLOW_COMMIT_SECONDS = 0.1
+"""If all recent commits took this long, the leader claims due runs together with their assignment."""
 
 _BATCH_FIELDS = {DecideTicks: "jobs", AssignRuns: "assignments", ConcludeRuns: "conclusions"}
 """Commands that carry independent decisions, and the field that holds them."""
@@ -74,6 +78,8 @@ class Dispatcher:
         self._postponed: frozenset[str] = frozenset()
         self._postponed_until = 0.0
         self._without_node_since: Mapping[str, datetime] = {}
+        self._commit_seconds = deque([0.0], maxlen=3)
+        """How long the last commits took."""
 
     async def run(self) -> None:
         """Decide for ever; cancel to stop."""
@@ -131,11 +137,24 @@ class Dispatcher:
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
             self._looked_into, self._set_back_at = occasion, None
         self._postpone(decided.failures)
-        accepted = [await self._propose(command) for command in decided.commands]
+        accepted = [await self._propose_and_claim(command, status) for command in decided.commands]
         if any(accepted) or self._postponed != facts.postponed:
             return 0.0
         wait_seconds = (decided.wake_at - self._clock.now()).total_seconds()
         return RETRY_SECONDS if decided.commands else wait_seconds
+
+    async def _propose_and_claim(self, command: AnyCommand, status: ReplicaStatus) -> bool:
+        """Propose a command; where commits are slow, with the claims for it in the same Raft round."""
+        began = self._clock.monotonic()
+        claims: Sequence[AnyCommand] = ()
+        if min(self._commit_seconds) >= SLOW_COMMIT_SECONDS:
+            claims = early_claims(self._replica.state, command, self._facts_for_claims(status))
+        if claims:
+            is_accepted, *_ = await asyncio.gather(*map(self._propose, (command, *claims)))
+        else:
+            is_accepted = await self._propose(command)
+        self._commit_seconds.append(self._clock.monotonic() - began)
+        return is_accepted
 
     async def _propose(self, command: AnyCommand) -> bool:
         """Propose a command, or the parts of it that the cluster accepts; returns whether any was.
@@ -196,6 +215,7 @@ class Dispatcher:
             offsets_ms=self._node_reports.offsets_ms(),
             pressed=self._node_reports.pressed(),
             holding_cpu=self._node_reports.holding_cpu(),
+            scripts=self._node_reports.scripts(),
             members_of_workers=self._node_reports.members_of_workers(),
             led_since=now - timedelta(seconds=led_for),
             passed_over=self._clock.passed_over,
@@ -210,11 +230,14 @@ class Dispatcher:
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
             return ()
+        facts = self._facts_for_claims(status)
+        return assign_along(self._replica.state, asked, facts, self._limits)
+
+    def _facts_for_claims(self, status: ReplicaStatus) -> PlannerInput:
         facts = self._facts(status)
         # The last report of a quiet node may be from before its reboot.
         ready = self._node_reports.caught_up() - facts.quiet
-        facts = msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
-        return assign_along(self._replica.state, asked, facts, self._limits)
+        return msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
 
     async def _hear_others(self) -> None:
         """Wait a moment for reports: the old leader may be dead, and is not to get the first runs."""

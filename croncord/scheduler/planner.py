@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
@@ -60,6 +61,8 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     commands: list[AnyCommand] = list(_mark_nodes(state, facts, silent))
     placer = _placer(state, facts, silent)
     locks = LockQueue(state)
+    deferrals = Deferrals(state, facts, placer)
+    commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
     waiting = Waiting(state, facts, limits, placer=placer, locks=locks, silent=silent)
     commands += waiting.commands()
     lateness = Lateness(
@@ -68,13 +71,14 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         led_since=facts.led_since,
         passed_over=facts.passed_over,
     )
-    wakes = [facts.now + timedelta(seconds=limits.idle_seconds), waiting.wake_at]
+    wakes = [facts.now + timedelta(seconds=limits.idle_seconds), waiting.wake_at, deferrals.wake_at]
     failures: dict[str, str] = {}
     if facts.knows_time:
         due = decide_due(
             state,
             placer,
             locks,
+            deferrals,
             lateness=lateness,
             horizon=_horizon(state, placer, facts.now, limits),
             limit=limits.batch,

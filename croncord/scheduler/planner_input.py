@@ -5,6 +5,8 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.vitals import RunningScripts
+
 
 class PlannerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """The planner's own time limits."""
@@ -43,6 +45,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """Nodes that can hold runs to `limits.cpu_percent`, as far as they have reported."""
     answering: frozenset[str] = frozenset()
     """Members that answered just now and have finished starting up."""
+    scripts: Mapping[str, RunningScripts] = {}
+    """The scripts that each node last reported as running."""
     members_of_workers: Mapping[str, str] = {}
     """The members that workers are connected to."""
     led_since: datetime | None = None

@@ -4,7 +4,7 @@ The order of the rules: pause of the job, pause of the cluster, calendars, misfi
 locks, and last whether there is a node.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from itertools import chain, islice, takewhile
@@ -12,6 +12,7 @@ from itertools import chain, islice, takewhile
 import msgspec
 
 from croncord.calendars import closed_by
+from croncord.domain.deferral import Skip, is_scheduled
 from croncord.domain.gates import GATES, Source, gates_of
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, Node
@@ -19,6 +20,7 @@ from croncord.domain.policy import overlap_scope
 from croncord.domain.run import Run
 from croncord.domain.ticks import due_at, scheduled_values, tick_run_id, undecided_ticks
 from croncord.errors import ScheduleError
+from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
 from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
@@ -55,6 +57,7 @@ def decide_due(
     state: ClusterState,
     placer: Placer,
     locks: LockQueue,
+    deferrals: Deferrals,
     *,
     lateness: Lateness,
     horizon: timedelta,
@@ -81,7 +84,8 @@ def decide_due(
                 wakes.append(job.next_due)
                 continue
         try:
-            decided.append(_Ticking(state, placer, locks, job, lateness).decide(until))
+            ticking = _Ticking(state, placer, locks, deferrals, job=job, lateness=lateness)
+            decided.append(ticking.decide(until))
         except ScheduleError as error:  # for instance a time zone that only other nodes know
             failures[job.id] = error.message
     if left_out is not None and (decided or left_out > now + horizon):
@@ -98,11 +102,19 @@ class _Ticking:
     """Decides the ticks of one job in order, keeping count of what it has launched."""
 
     def __init__(
-        self, state: ClusterState, placer: Placer, locks: LockQueue, job: Job, lateness: Lateness
+        self,
+        state: ClusterState,
+        placer: Placer,
+        locks: LockQueue,
+        deferrals: Deferrals,
+        *,
+        job: Job,
+        lateness: Lateness,
     ) -> None:
         self._state = state
         self._placer = placer
         self._locks = locks
+        self._deferrals = deferrals
         self._job = job
         self._calendars = state.calendars_of(job)
         self._lateness = lateness
@@ -126,6 +138,11 @@ class _Ticking:
             if run.is_queued and run.attempt == 1 and gates_of(run).locks == "one_waits"
         )
         self._in_hand = {overlap_scope(job.spec.target, run.target): run.id for run in in_turn}
+        self._earlier: dict[str, list[Run]] = defaultdict(list)
+        """The queued and active runs of each scope from before this batch."""
+        for run in in_turn:
+            if run.is_active or run.is_queued:
+                self._earlier[overlap_scope(job.spec.target, run.target)].append(run)
         self._starts = starts(job.spec.misfire, lateness, runs)
 
     def decide(self, until: datetime) -> JobDecisions:
@@ -233,9 +250,14 @@ class _Ticking:
         verdict = self._overlap(target, waits=waits)
         detail = f"run {self._in_hand[target]} was still active" if target in self._in_hand else ""
         placed: Placed | Reason | None = None
+        is_deferred = False
         blocker = self._locks.blocker(run, self._job.spec.locks)
         if blocker and self._has_lock_waiter(target, verdict=verdict, is_late=is_late):
             verdict, detail = Reason.LOCK_HELD, blocker
+        elif skip := self._skip(tick, target, verdict=verdict, is_late=is_late):
+            verdict, detail = skip
+        elif verdict is Reason.OVERLAP and self._state.level >= 4:
+            verdict, is_deferred = False, True
         elif verdict is True and blocker:
             placed, detail = Reason.LOCK_HELD, blocker
             self._locks.wait(run, self._job.spec.locks)
@@ -258,9 +280,44 @@ class _Ticking:
             self._queued[target] += 1
             self._queued_scheduled[target] += 1
         self._in_hand.setdefault(target, run)
-        return self._pending(
+        decision = self._pending(
             tick, starts_at, trigger, placed, target=target, shard=shard, detail=detail
         )
+        return msgspec.structs.replace(decision, is_deferred=True) if is_deferred else decision
+
+    def _skip(
+        self, tick: datetime, target: str, *, verdict: bool | Reason, is_late: bool
+    ) -> Skip | None:
+        """Return the skip that the scripts' real times call for; None leaves the policy's verdict."""
+        job, deferrals = self._job, self._deferrals
+        if self._state.level < 4:
+            return None
+        if verdict is Reason.QUEUE_FULL:
+            return self._delay(target) if self._is_queue_delayed(target) else None
+        if job.spec.overlap != "skip" or verdict is False:
+            return None
+        skip = None if is_late else deferrals.past_skip(job, tick, target)
+        if skip is None and verdict is Reason.OVERLAP:
+            skip = deferrals.known_skip(job, tick, self._earlier[target])
+            if skip is None and self._queued[target] >= DEFERRED_MAX:
+                return self._delay(target)
+        return skip
+
+    def _is_queue_delayed(self, target: str) -> bool:
+        """Whether scheduled runs have filled the queue behind a run whose script is not running."""
+        return self._active[target] > 0 and all(
+            is_scheduled(run) and run.attempt == 1 and not self._deferrals.script_of(run)
+            for run in self._earlier[target]
+        )
+
+    def _delay(self, target: str) -> Skip:
+        if earlier := self._earlier[target]:
+            return self._deferrals.delayed_by(self._job, earlier)
+        late_seconds = (
+            self._lateness.now - (self._job.next_due or self._lateness.now)
+        ).total_seconds()
+        detail = f"the leader scheduled run {self._in_hand[target]} {late_seconds:.1f} s late"
+        return Skip(Reason.CLUSTER_DELAY, detail)
 
     def _has_lock_waiter(self, target: str, *, verdict: bool | Reason, is_late: bool) -> bool:
         """Whether a scheduled run is skipped because an earlier run of the job waits for a lock."""

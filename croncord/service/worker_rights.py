@@ -78,10 +78,11 @@ def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) ->
     """Return a worker's status report without claims about others. Raises Forbidden."""
     if vitals.name != name:
         raise Forbidden(f"worker {name} is not allowed to report status for {vitals.name[:128]}")
-    own = {run.id for run in state.runs_of_node(name)} if vitals.progress else set()
+    own = {run.id for run in state.runs_of_node(name)}
     vitals = msgspec.structs.replace(
         vitals,
         progress={run_id: done for run_id, done in vitals.progress.items() if run_id in own},
+        script_seconds={key: it for key, it in vitals.script_seconds.items() if key in own},
         applied_index=0,
         checks=(),
         workers=(),

@@ -65,6 +65,10 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
         load_1m=_amount(vitals.load_1m),
         uptime_seconds=_amount(vitals.uptime_seconds, _CLOCK_OFFSET_MS_MAX // 1000),
         progress={run_id: _amount(done, 100) for run_id, done in vitals.progress.items()},
+        script_seconds={
+            run_id: _amount(seconds, _CLOCK_OFFSET_MS_MAX // 1000)
+            for run_id, seconds in vitals.script_seconds.items()
+        },
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
         groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],

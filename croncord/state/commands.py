@@ -151,6 +151,8 @@ class Decision(Part, frozen=True, kw_only=True):
     """What the leader saw that made it decide so."""
     environment: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012  # as above
     """Values that parameters have because of the schedule that made it due."""
+    is_deferred: Annotated[bool, since(4)] = False
+    """Queued behind an active run instead of skipped; see `croncord.domain.deferral`."""
 
 
 class JobDecisions(Part, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from croncord.state.commands import (
     JobDecisions,
     RunResult,
 )
+from croncord.state.deferred_runs import skip_overlapped
 from croncord.state.endings import (
     end_run,
     last_attempt_again,
@@ -157,6 +158,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
         trigger=decision.trigger,
         state=decision.state,
         reason=reason,
+        is_deferred=decision.is_deferred,
         environment=job.spec.usual_values() | decision.environment,
         locks=locks,
         target=decision.target,
@@ -258,6 +260,7 @@ def finish_runs(state: ClusterState, command: FinishRuns) -> Outcome:
         if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
             run = as_reconnected(state, run, command.at)
         ended = _with_result(run, result, state_after, by)
+        rows += skip_overlapped(state, ended, command)
         clock_is_sane = abs(result.finished_at - command.at) < _DAY
         rows += _end(state, ended, result.finished_at if clock_is_sane else command.at, command)
         finished.append(run.id)

@@ -123,6 +123,8 @@ class ClusterState(RecentRuns):
         self._by_node: dict[str, dict[str, Run]] = {}
         self._by_flow: dict[str, dict[str, Run]] = {}
         self._queued: dict[str, Run] = {}
+        self.deferred: dict[str, dict[str, Run]] = {}
+        """The queued runs that are deferred, by job id."""
         self._held: dict[str, dict[str, int]] = {}
         """Lock names to the runs that hold them, with the places these name."""
 
@@ -410,7 +412,7 @@ class ClusterState(RecentRuns):
         ticks = ((job.next_due, job.id) for job in self.jobs.values() if job.next_due is not None)
         self._due = SortedList(ticks)
         self._by_job, self._by_node, self._queued, self._held = {}, {}, {}, {}
-        self._by_flow = {}
+        self._by_flow, self.deferred = {}, {}
         for run in self.open_runs.values():
             self._index(run)
         self._index_recent()
@@ -430,6 +432,7 @@ class ClusterState(RecentRuns):
         assert self._by_node == fresh._by_node, "open runs are indexed by node"
         assert self._by_flow == fresh._by_flow, "open runs are indexed by workflow run"
         assert self._queued == fresh._queued, "waiting runs are indexed"
+        assert self.deferred == fresh.deferred, "deferred runs are indexed"
         assert self._held == fresh._held, "held locks are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
@@ -463,6 +466,8 @@ class ClusterState(RecentRuns):
 
     def _index(self, run: Run) -> None:
         self._by_flow.setdefault(run.flow_id, {})[run.id] = run
+        if run.waits_deferred:
+            self.deferred.setdefault(run.job_id, {})[run.id] = run
         for target in {"", run.target}:
             self._by_job.setdefault((run.job_id, target), {})[run.id] = run
         if run.node is not None:
@@ -480,6 +485,7 @@ class ClusterState(RecentRuns):
             _drop(self._held, name, run.id)
         for target in {"", run.target}:
             _drop(self._by_job, (run.job_id, target), run.id)
+        _drop(self.deferred, run.job_id, run.id)
         _drop(self._by_flow, run.flow_id, run.id)
         _drop(self._by_node, run.node, run.id)
 

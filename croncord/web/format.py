@@ -65,6 +65,7 @@ NOTICES = MappingProxyType(
 REASONS = MappingProxyType(
     {
         "overlap": "the previous run was still active",
+        "cluster_delay": "the cluster was late with the previous run",
         "paused": "the job was paused",
         "cluster_paused": "the cluster was paused",
         "calendar": "blocked by a calendar",

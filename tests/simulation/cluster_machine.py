@@ -98,6 +98,14 @@ class Machine:
         """The machine's clock, which the daemon shares."""
         return self._world.clock_of(self.name)
 
+    def script_seconds(self) -> dict[str, float]:
+        """For how long each running script has run."""
+        return {
+            key.run_id: self._world.time - part.witness.began
+            for key, part in self.parts.items()
+            if part.witness is not None and not part.over.is_set()
+        }
+
     def order(self, request: LaunchRequest, seconds: float) -> Part:
         """Take an order that starts after that long; what is ordered is on disk at once."""
         part = self.parts.get(request.key)

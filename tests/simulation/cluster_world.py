@@ -336,6 +336,7 @@ class SimulatedNode:
             running_runs=running_runs,
             applied_index=applied_index,
             uptime_seconds=1,
+            script_seconds=self.machine.script_seconds(),
             version="1",
         )
 

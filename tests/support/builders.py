@@ -21,7 +21,7 @@ from croncord.state.commands import (
     TriggerRun,
 )
 from croncord.state.state import ClusterState, Outcome
-from croncord.vitals import Vitals
+from croncord.vitals import RunningScripts, Vitals
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 
@@ -75,6 +75,8 @@ class Cluster:
         self.knows_time = True
         self.set_back_at: datetime | None = None
         self.without_node_since: dict[str, datetime] = {}
+        self.scripts: dict[str, RunningScripts] | None = None
+        """What the nodes report. None: each claimed run has been running since it was due."""
         self.limits = PlannerTimeouts()
         self.rows: list[Run] = []
         for name in nodes or ("n1", "n2", "n3"):
@@ -115,12 +117,27 @@ class Cluster:
             pressed=self.pressed,
             holding_cpu=self.holding_cpu,
             members_of_workers=self.members_of_workers,
+            scripts=self.running_scripts() if self.scripts is None else self.scripts,
             led_since=self.led_since,
             passed_over=self.passed_over,
             knows_time=self.knows_time,
             set_back_at=self.set_back_at,
             without_node_since=self.without_node_since,
         )
+
+    def running_scripts(self) -> dict[str, RunningScripts]:
+        """Return the reports of nodes that start each script as soon as they may."""
+        return {
+            name: RunningScripts(
+                at=self.now,
+                seconds={
+                    run.id: (self.now - max(run.due_at, run.claimed_at)).total_seconds()
+                    for run in self.state.runs_of_node(name)
+                    if run.claimed_at is not None and run.due_at <= self.now
+                },
+            )
+            for name in self.state.nodes_with_runs()
+        }
 
     def decide(self) -> Plan:
         """Plan and apply until nothing is left to decide; returns the last plan."""
