@@ -20,6 +20,7 @@ from croncord.state.commands import AnyCommand, decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored, encode_image
 from croncord.state.outcomes import decode_outcome, encode_outcome
+from croncord.state.packed_table import Store, in_memory
 from croncord.state.port import AppliedListener
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import copy_state
@@ -48,8 +49,8 @@ class Unappliable(CronCordError):
 class Applier:
     """The state, as of `applied_index`, and everybody who waits for it to move."""
 
-    def __init__(self) -> None:
-        self.state = ClusterState()
+    def __init__(self, store: Store = in_memory) -> None:
+        self.state = ClusterState(store)
         self.applied_index = 0
         self.last_digest: tuple[int, str] | None = None
         """Index and digest of the state as last noted, to be compared with other nodes'."""

@@ -111,7 +111,7 @@ class BackupService:
     async def _pieces(self, header: Header, copy: StateCopy) -> AsyncIterator[bytes]:
         writer = BackupWriter()
         yield writer.header(header)
-        for body in _joined(encode_image(copy, [])):
+        for body in _frame_bodies(encode_image(copy, [])):
             yield await _framed(writer, "state", body, 1)
         if header.output:
             seen = 0
@@ -246,13 +246,14 @@ async def _larger(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         yield bytes(waiting)
 
 
-def _joined(parts: Iterator[bytes]) -> Iterator[bytes]:
+def _frame_bodies(parts: Iterator[bytes]) -> Iterator[bytes]:
+    """Join and split the parts into equal pieces: one job's versions can exceed a frame's size limit."""
     waiting = bytearray()
     for part in parts:
         waiting += part
-        if len(waiting) >= _FRAME_BYTES:
-            yield bytes(waiting)
-            waiting.clear()
+        while len(waiting) >= _FRAME_BYTES:
+            yield bytes(waiting[:_FRAME_BYTES])
+            del waiting[:_FRAME_BYTES]
     if waiting:
         yield bytes(waiting)
 

@@ -55,7 +55,8 @@ from croncord.service.views import (
 )
 from croncord.state.accounts import find_account
 from croncord.state.commands import PauseJob, TriggerRun
-from croncord.state.state import VERSIONS_KEPT, ClusterState
+from croncord.state.job_versions import VERSIONS_KEPT
+from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
 

@@ -60,8 +60,7 @@ def nearest(state: ClusterState, ledger: Ledger, job: Job, at: datetime) -> Near
 
 def definition_at(state: ClusterState, job: Job, at: datetime) -> Job:
     """Return the definition that held at a time, or the oldest that is kept."""
-    kept = state.versions.get(job.id, (job,))
-    return next((old for old in reversed(kept) if old.updated_at <= at), kept[0])
+    return state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
 
 
 def _ledger_rows(ledger: Ledger, job_id: str, at: datetime) -> list[Run]:

@@ -2,7 +2,7 @@
 
     frame: length (4 bytes) | msgpack
     first frame: [version, applied request ids, the state's plain fields, outcomes of requests]
-    further frames: [table, {key: value, ...}], a few hundred entries each, in the table's order
+    further frames: [table, {key: value, ...}], limited in entries and bytes, in the table's order
 
 One call that encodes a hundred thousand jobs would hold the interpreter for half a second, and the
 heartbeats with it. Slices of about a millisecond let every other thread run in between.
@@ -10,19 +10,21 @@ heartbeats with it. Slices of about a millisecond let every other thread run in 
 
 import gc
 import struct
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
-from typing import Any, Final, get_type_hints
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, get_args, get_type_hints
 
 import msgspec
 
-from croncord.state.interning import share_entry
+from croncord.state.interning import restore_entry
+from croncord.state.packed_table import PackedEntries, Store, in_memory
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import StateCopy
 from croncord.state.state import ClusterState
 
 IMAGE_VERSION: Final = 1
 ENTRIES_PER_SLICE: Final = 256
+BYTES_PER_SLICE: Final = 256 * 1024
+"""A slice ends with the entry that reaches this size."""
 _LENGTH: Final = struct.Struct(">I")
 
 Restored = tuple[ClusterState, AppliedRequests]
@@ -39,7 +41,8 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
 
 class _Slice(msgspec.Struct, frozen=True, array_like=True):
     table: str
-    entries: msgspec.Raw
+    entries: dict[str, msgspec.Raw]
+    """Decoded one at a time: earlier releases wrote slices of many megabytes."""
 
 
 _head_decoder = msgspec.msgpack.Decoder(_Head)
@@ -47,11 +50,13 @@ _slice_decoder = msgspec.msgpack.Decoder(_Slice)
 _types = get_type_hints(StateCopy)
 _usual = {field.name: field.default for field in msgspec.structs.fields(StateCopy)}
 """What is as usual is left out: a release that does not know the field can read the rest."""
-_table_decoders = {name: msgspec.msgpack.Decoder(_types[name]) for name in ClusterState().tables()}
+_entry_decoders = {
+    name: msgspec.msgpack.Decoder(get_args(_types[name])[1]) for name in ClusterState().tables()
+}
 _field_decoders = {
     name: msgspec.msgpack.Decoder(kind)
     for name, kind in _types.items()
-    if name not in _table_decoders
+    if name not in _entry_decoders
 }
 
 
@@ -62,10 +67,26 @@ def encode_image(
     fields = {name: getattr(copy, name) for name in _field_decoders}
     fields = {name: value for name, value in fields.items() if value != _usual.get(name)}
     yield _frame((IMAGE_VERSION, requests, fields, outcomes))
-    for name in _table_decoders:
-        entries: Iterator[tuple[str, Any]] = iter(getattr(copy, name).items())
-        while part := dict(islice(entries, ENTRIES_PER_SLICE)):
+    for name in _entry_decoders:
+        for part in _slices(getattr(copy, name)):
             yield _frame((name, part))
+
+
+def _slices(entries: Mapping[str, Any]) -> Iterator[dict[str, msgspec.Raw]]:
+    if isinstance(entries, PackedEntries):
+        encoded = entries.encoded_items()
+    else:
+        encoded = ((key, _encoder.encode(value)) for key, value in entries.items())
+    part: dict[str, msgspec.Raw] = {}
+    size = 0
+    for key, value in encoded:
+        part[key] = msgspec.Raw(value)
+        size += len(value)
+        if len(part) == ENTRIES_PER_SLICE or size >= BYTES_PER_SLICE:
+            yield part
+            part, size = {}, 0
+    if part:
+        yield part
 
 
 def _frame(value: object) -> bytes:
@@ -73,7 +94,7 @@ def _frame(value: object) -> bytes:
     return _LENGTH.pack(len(body)) + body
 
 
-def decode_image(parts: Iterable[bytes]) -> Restored:
+def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
     """Build a new state from a snapshot's bytes, in whatever parts they come.
 
     Raises ValueError (or msgspec's subclass of it) when they are not a snapshot.
@@ -82,7 +103,7 @@ def decode_image(parts: Iterable[bytes]) -> Restored:
     head = _head_decoder.decode(next(frames, b""))
     if head.version != IMAGE_VERSION:
         raise ValueError(f"snapshot version {head.version} is not supported; upgrade this node")
-    state = ClusterState()
+    state = ClusterState(store)
     for name, encoded in head.fields.items():
         if name not in _field_decoders:
             raise ValueError(f"unknown field {name} in the snapshot; upgrade this node")
@@ -94,9 +115,9 @@ def decode_image(parts: Iterable[bytes]) -> Restored:
     try:
         for frame in frames:
             part = _slice_decoder.decode(frame)
-            table = tables[part.table]
-            for key, value in _table_decoders[part.table].decode(part.entries).items():
-                table[key] = share_entry(state.jobs, part.table, key, value)
+            table, decoder = tables[part.table], _entry_decoders[part.table]
+            for key, encoded in part.entries.items():
+                restore_entry(table, state.jobs, key, decoder.decode(encoded))
         state.rebuild_indexes()
     except KeyError as error:
         raise ValueError(f"unknown table {error} in the snapshot; upgrade this node") from None
@@ -117,7 +138,7 @@ def _frames(parts: Iterable[bytes]) -> Iterator[bytes]:
             end = start + _LENGTH.size + length
             if len(buffer) < end:
                 break
-            yield bytes(buffer[start + _LENGTH.size : end])
+            yield bytes(memoryview(buffer)[start + _LENGTH.size : end])
             start = end
         del buffer[:start]
     if buffer:

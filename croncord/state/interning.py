@@ -8,13 +8,15 @@ digests can be compared. It changes no value.
 """
 
 import enum
-from collections.abc import Mapping
+import sys
+from collections.abc import Mapping, MutableMapping
 from functools import cache
 from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import inspect
 
+from croncord.domain.job_result import JobResult
 from croncord.domain.level import structs_in
 from croncord.domain.model import Job
 
@@ -67,18 +69,38 @@ def _is_interned(default: object) -> bool:
     return isinstance(default, str | bytes | tuple) and not default
 
 
-def share_entry(jobs: Mapping[str, Job], table: str, key: str, value: Any) -> Any:
-    """Return an equal entry of a table that is restored; `jobs` is the table of those already there.
+def restore_entry(
+    table: MutableMapping[str, Any], jobs: Mapping[str, Job], key: str, value: Any
+) -> None:
+    """Store an entry from a snapshot, sharing equal parts that decoding has duplicated.
 
-    A job and its newest version are one object again.
+    `jobs` are the jobs that were restored before it.
     """
-    if table != "versions":
-        return value
-    now = jobs.get(key)
-    return tuple(now if job == now else _with_spec_of(now, job) for job in value)
+    job = jobs.get(key)
+    if isinstance(value, Job):
+        job = value = _with_shared_strings(value)
+    elif isinstance(value, JobResult):
+        value = _with_shared_entries(value)
+    elif job is not None and isinstance(value, tuple) and value and isinstance(value[-1], Job):
+        value = (*value[:-1], _with_parts_of(job, value[-1]))
+    table[job.id if job is not None and job.id == key else key] = value
 
 
-def _with_spec_of(now: Job | None, job: Job) -> Job:
-    if now is None or job.spec != now.spec:
+def _with_shared_strings(job: Job) -> Job:
+    spec = msgspec.structs.replace(job.spec, tags=tuple(map(sys.intern, job.spec.tags)))
+    return msgspec.structs.replace(job, spec=spec, updated_by=sys.intern(job.updated_by))
+
+
+def _with_shared_entries(result: JobResult) -> JobResult:
+    latest = {entry: entry for entry in result.latest.values()}
+    conclusive = {scope: latest.get(entry, entry) for scope, entry in result.conclusive.items()}
+    return msgspec.structs.replace(result, conclusive=conclusive)
+
+
+def _with_parts_of(job: Job, version: Job) -> Job:
+    """Return the version with the job's own objects in all fields in which the two are equal."""
+    if version == job:
         return job
-    return msgspec.structs.replace(job, spec=now.spec)
+    fields = ((name, getattr(job, name)) for name in job.__struct_fields__)
+    equal = {name: value for name, value in fields if value == getattr(version, name)}
+    return msgspec.structs.replace(version, **equal)

@@ -17,6 +17,7 @@ from croncord.domain.job_result import (
 from croncord.domain.model import Job, Node
 from croncord.domain.run import Run
 from croncord.state.notify_tables import NotifyTables
+from croncord.state.packed_table import PackedTable
 from croncord.state.table import Table
 
 RECENT_KEPT = 5
@@ -31,13 +32,17 @@ class RecentRuns(NotifyTables):
 
     def __init__(self) -> None:
         super().__init__()
-        self.recent: Table[tuple[Run, ...]] = Table()
-        """The last finished runs of each job, sorted by id. For a job's state, use `result_of`."""
+        self.recent = PackedTable(Run)
+        """The last finished runs of each job, sorted by id. For a job's state, use `result_of`.
+
+        Reading an entry decodes it, which is too slow to do for all jobs in one request.
+        """
         self.results: Table[JobResult] = Table()
         """By job id, for jobs that finished a run at feature level 4 or later."""
         self.last_states: Counter[str] = Counter()
         """The number of jobs with each `last_state`."""
         self._last_state: dict[str, str] = {}
+        self._last_due: dict[str, datetime] = {}
         self._ended: SortedList[tuple[datetime, str]] = SortedList()
         self._filed: dict[str, str] = {}
         """The job id of each run in `recent`."""
@@ -54,6 +59,10 @@ class RecentRuns(NotifyTables):
     def last_state(self, job_id: str) -> str | None:
         """Return `result_of(job_id).state`, from an index."""
         return self._last_state.get(job_id)
+
+    def last_due(self, job_id: str) -> datetime | None:
+        """Return the nominal time of the job's last run in `recent`, from an index."""
+        return self._last_due.get(job_id)
 
     def drop_recent_after(self, job_id: str, at: datetime) -> None:
         """Forget the job's recent runs that were due after this time."""
@@ -88,9 +97,10 @@ class RecentRuns(NotifyTables):
         for row in before:
             del self._filed[row.id]
         if before:
-            self._ended.remove((before[-1].nominal_time, job_id))
+            self._ended.remove((self._last_due.pop(job_id), job_id))
         self._filed |= dict.fromkeys((row.id for row in rows), job_id)
         if rows:
+            self._last_due[job_id] = rows[-1].nominal_time
             self._ended.add((rows[-1].nominal_time, job_id))
             self.recent[job_id] = tuple(rows)
         else:
@@ -109,11 +119,14 @@ class RecentRuns(NotifyTables):
         self.last_states[str(state)] += 1
 
     def _index_recent(self) -> None:
-        self._filed = {row.id: id_ for id_, rows in self.recent.items() for row in rows}
-        self._ended = SortedList((rows[-1].nominal_time, id_) for id_, rows in self.recent.items())
-        self._last_state, self.last_states = {}, Counter()
-        for job_id in self.recent.keys() | self.results.keys():
+        self._filed, self._last_due, self._last_state, self.last_states = {}, {}, {}, Counter()
+        for job_id, rows in self.recent.items():
+            self._filed |= dict.fromkeys((row.id for row in rows), job_id)
+            self._last_due[job_id] = rows[-1].nominal_time
             self._index_last_state(job_id)
+        for job_id in self.results.keys() - self.recent.keys():
+            self._index_last_state(job_id)
+        self._ended = SortedList((due, job_id) for job_id, due in self._last_due.items())
 
 
 def _last_run_decides(rows: Sequence[Run]) -> bool:

@@ -4,6 +4,7 @@ One version byte, then msgpack. Tables are written in their own order, which is 
 node and tells which entry is the oldest. Restoring replaces everything; nothing is merged.
 """
 
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
@@ -17,7 +18,7 @@ from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, S
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.domain.run import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
-from croncord.state.interning import share_entry
+from croncord.state.interning import restore_entry
 from croncord.state.state import ClusterState
 
 _VERSION = b"\x01"
@@ -36,9 +37,9 @@ class StateCopy(
     level: int = 1
     audit_head: ChainHead | None = None
     jobs: dict[str, Job]
-    versions: dict[str, tuple[Job, ...]]
+    versions: Mapping[str, tuple[Job, ...]]
     open_runs: dict[str, Run]
-    recent: dict[str, tuple[Run, ...]]
+    recent: Mapping[str, tuple[Run, ...]]
     lost: dict[str, Run]
     nodes: dict[str, Node]
     tokens: dict[str, Token]
@@ -68,7 +69,8 @@ class StateCopy(
     worker_policies: dict[str, WorkerPolicy] = {}
 
 
-_encoder = msgspec.msgpack.Encoder()
+_encoder = msgspec.msgpack.Encoder(enc_hook=dict)
+"""The hook decodes the entries of packed tables."""
 _decoder = msgspec.msgpack.Decoder(StateCopy)
 _SCALARS = ("cluster_id", "session_key", "paused", "term", "fence", "level", "audit_head")
 
@@ -105,6 +107,6 @@ def decode_state(data: bytes) -> ClusterState:
         setattr(state, name, getattr(copy, name))
     for name, table in state.tables().items():
         for key, value in getattr(copy, name).items():
-            table[key] = share_entry(state.jobs, name, key, value)
+            restore_entry(table, state.jobs, key, value)
     state.rebuild_indexes()
     return state

@@ -22,11 +22,12 @@ from croncord.domain.locks import has_room, name_and_places
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.run import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
+from croncord.state.job_versions import JobVersions, needed_versions
+from croncord.state.packed_table import Store, in_memory
 from croncord.state.recent_runs import RecentRuns
-from croncord.state.table import Table
+from croncord.state.table import BaseTable, Table
 from croncord.state.tag_index import TagIndex
 
-VERSIONS_KEPT = 20
 LOST_KEPT = 1000
 KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
@@ -64,7 +65,7 @@ def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Out
 class ClusterState(RecentRuns):
     """The agreed tables. Changed only by `apply`; everybody else reads."""
 
-    def __init__(self) -> None:  # noqa: PLR0915 - one line for each table and index
+    def __init__(self, store: Store = in_memory) -> None:  # noqa: PLR0915 - one line for each table and index
         super().__init__()
         self.cluster_id = ""
         self.session_key = b""
@@ -78,8 +79,7 @@ class ClusterState(RecentRuns):
         self.audit_head: ChainHead | None = None
         """Moved by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
         self.jobs: Table[Job] = Table()
-        self.versions: Table[tuple[Job, ...]] = Table()
-        """Definitions as they were: the last 20 and those that open runs need, oldest first."""
+        self.versions = JobVersions(store)
         self.open_runs: Table[Run] = Table()
         self.lost: Table[Run] = Table()
         """Rows that the truth may still replace, oldest first."""
@@ -145,9 +145,9 @@ class ClusterState(RecentRuns):
         agreed = msgspec.msgpack.encode((scalars, sorted(digests.items())))
         return hashlib.blake2b(agreed, digest_size=16).hexdigest()
 
-    def tables(self) -> dict[str, Table[Any]]:
+    def tables(self) -> dict[str, BaseTable[Any]]:
         """All tables by name."""
-        return {name: table for name, table in vars(self).items() if isinstance(table, Table)}
+        return {name: table for name, table in vars(self).items() if isinstance(table, BaseTable)}
 
     def rows(self) -> int:
         """How many entries all tables have together."""
@@ -193,8 +193,7 @@ class ClusterState(RecentRuns):
 
     def job_version(self, job_id: str, version: int) -> Job | None:
         """Return a definition as it was, while it is kept."""
-        kept = self.versions.get(job_id, ())
-        return next((job for job in reversed(kept) if job.version == version), None)
+        return self.versions.find(job_id, version, is_active=(job_id, "") in self._by_job)
 
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
         """Open runs of a job; with a target only those that are for that node.
@@ -251,13 +250,15 @@ class ClusterState(RecentRuns):
     def run(self, run_id: str) -> Run | None:
         """Return a run that is open, lost, or among the last of its job."""
         found = self.open_runs.get(run_id) or self.lost.get(run_id)
-        rows = self.recent.get(self._filed.get(run_id, ""), ())
+        rows = () if found else self.recent.get(self._filed.get(run_id, ""), ())
         return found or next((row for row in rows if row.id == run_id), None)
 
     def has_row(self, job_id: str, run_id: str) -> bool:
         """Whether the job's run is open, lost, or among its last ones."""
-        is_known = run_id in self.open_runs or run_id in self.lost
-        return is_known or any(row.id == run_id for row in self.recent.get(job_id, ()))
+        if run_id in self.open_runs or run_id in self.lost:
+            return True
+        rows = self.recent.get(job_id, ()) if run_id in self._filed else ()
+        return any(row.id == run_id for row in rows)
 
     def unclosed_outputs(self) -> Iterator[tuple[Run, int, tuple[str, ...]]]:
         """Yield the attempts that were lost without an agreed output: row, number, who keeps it."""
@@ -377,19 +378,21 @@ class ClusterState(RecentRuns):
 
     def put_version(self, job: Job) -> None:
         """Keep this definition as a version."""
-        self.versions[job.id] = (*self.versions.get(job.id, ()), job)
-        self.prune_versions(job.id)
+        self._retain_versions(job.id, (*self.versions.get(job.id, ()), job))
 
     def prune_versions(self, job_id: str) -> None:
         """Drop versions that are neither recent nor needed by an open run."""
-        kept = self.versions.get(job_id, ())
-        recent = {job.version for job in kept[-VERSIONS_KEPT:]} if job_id in self.jobs else set()
-        runs = self.runs_of_job(job_id) if len(recent) < len(kept) else []
-        pinned = {run.job_version for run in runs}
-        needed = tuple(job for job in kept if job.version in recent | pinned)
+        if (job_id, "") not in self._by_job:
+            self.versions.release(job_id)
+        if job_id not in self.jobs or self.versions.is_over_limit(job_id):
+            self._retain_versions(job_id, self.versions.get(job_id, ()))
+
+    def _retain_versions(self, job_id: str, versions: tuple[Job, ...]) -> None:
+        pinned = {run.job_version for run in self.runs_of_job(job_id)}
+        needed = needed_versions(versions, pinned, job_exists=job_id in self.jobs)
         if not needed:
             self.versions.pop(job_id, None)
-        elif len(needed) < len(kept):
+        elif needed != self.versions.get(job_id):
             self.versions[job_id] = needed
 
     def remember_key(self, key: str, run_id: str, request_digest: str = "") -> None:
@@ -438,6 +441,7 @@ class ClusterState(RecentRuns):
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
         assert self.tagged.contents() == fresh.tagged.contents(), "tags are indexed"
         assert self._ended == fresh._ended, "last runs are indexed"
+        assert self._last_due == fresh._last_due, "due times of last runs are indexed"
         assert self._last_state == fresh._last_state, "last states are indexed"
         assert self.last_states == fresh.last_states, "last states are counted"
         for name, holders in self._held.items():

@@ -8,7 +8,8 @@ was filled by a release whose values have fewer fields: what is as usual is in n
 """
 
 import hashlib
-from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
+from abc import abstractmethod
+from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import TypeVar
 
 import msgspec
@@ -26,13 +27,12 @@ def _entry_hash(key: str, value: object) -> int:
     return int.from_bytes(digest)
 
 
-class Table(MutableMapping[str, V]):
-    """String keys to immutable values."""
+class BaseTable(MutableMapping[str, V]):
+    """The keys and the digest of a table. A subclass stores the values."""
 
-    __slots__ = ("_entries", "_hashes", "_sum")
+    __slots__ = ("_hashes", "_sum")
 
     def __init__(self) -> None:
-        self._entries: dict[str, V] = {}
         self._hashes: dict[str, int] = {}
         self._sum = 0
 
@@ -41,28 +41,48 @@ class Table(MutableMapping[str, V]):
         """128-bit digest of all entries."""
         return self._sum
 
+    @abstractmethod
+    def copy_entries(self) -> Mapping[str, V]:
+        """Return a shallow copy, which another thread may read while the table changes."""
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._hashes)
+
+    def __len__(self) -> int:
+        return len(self._hashes)
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._hashes
+
+    def _set_hash(self, key: str, value: V) -> None:
+        new = _entry_hash(key, value)
+        self._sum = (self._sum - self._hashes.get(key, 0) + new) % _MODULUS
+        self._hashes[key] = new
+
+    def _remove_hash(self, key: str) -> None:
+        self._sum = (self._sum - self._hashes.pop(key)) % _MODULUS
+
+
+class Table(BaseTable[V]):
+    """String keys to immutable values."""
+
+    __slots__ = ("_entries",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._entries: dict[str, V] = {}
+
     def __getitem__(self, key: str) -> V:
         return self._entries[key]
 
     def __setitem__(self, key: str, value: V) -> None:
         value = share_defaults(value)
-        new = _entry_hash(key, value)
-        self._sum = (self._sum - self._hashes.get(key, 0) + new) % _MODULUS
-        self._hashes[key] = new
+        self._set_hash(key, value)
         self._entries[key] = value
 
     def __delitem__(self, key: str) -> None:
         del self._entries[key]
-        self._sum = (self._sum - self._hashes.pop(key)) % _MODULUS
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._entries)
-
-    def __len__(self) -> int:
-        return len(self._entries)
-
-    def __contains__(self, key: object) -> bool:
-        return key in self._entries
+        self._remove_hash(key)
 
     def values(self) -> ValuesView[V]:
         """Return the dictionary's own view: the inherited one looks each key up."""

@@ -6,7 +6,7 @@ computes what the present one wrote.
 
 import lzma
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -76,7 +76,8 @@ def first_difference(steps: Iterable[Step]) -> str:
 def tables(state: ClusterState) -> dict[str, object]:
     """Return everything that is agreed by name."""
     copy = copy_state(state)
-    return {name: getattr(copy, name) for name in copy.__struct_fields__}
+    values = {name: getattr(copy, name) for name in copy.__struct_fields__}
+    return {name: dict(it) if isinstance(it, Mapping) else it for name, it in values.items()}
 
 
 def differences(then: object, now: object, path: str) -> Iterator[str]:

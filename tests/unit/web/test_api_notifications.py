@@ -65,7 +65,7 @@ async def test_addresses_and_passwords_are_nowhere_in_what_is_agreed_or_told(doo
     await door.office.ran(state="failed")
     await door.ask("POST", f"{OPS}/test")
     state = door.office.replica.state
-    agreed = [str(table.copy_entries()) for table in state.tables().values()]
+    agreed = [str(dict(table)) for table in state.tables().values()]
     told = [
         await (await door.ask("GET", path)).text()
         for path in (API, f"{API}/channels", f"{API}/settings", "/api/v1/audit", "/api/v1/jobs")
