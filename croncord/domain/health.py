@@ -18,7 +18,7 @@ CLOCK_LIMIT_MS = 5000
 DISK_WARNING_PERCENT = 85
 DISK_LIMIT_PERCENT = 95
 _NAMED = 3
-_WORK_CHECKS = frozenset({"ticks", "runs", "logs"})
+_WORK_CHECKS = frozenset({"ticks", "runs", "delay", "logs"})
 LAG_ENTRIES = 1000
 LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
@@ -176,6 +176,7 @@ def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
         yield from found or [HealthCheck(check, "ok", well)]
     yield from _ticks(cluster)
     yield from _stranded(cluster)
+    yield from _delay(cluster)
     yield from _jobs(cluster)
     for node in present:
         for told in node.get("checks") or ():
@@ -395,6 +396,25 @@ def _stranded(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     told = f"{first['job']} has been waiting for a node since {_clock_time(first['due_at'])}: {first['reason']}"
     told += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
     yield HealthCheck("runs", "bad", told, f"croncord job why {first['job']}")
+
+
+def _delay(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
+    delay = cluster.get("delay")  # an older release does not report it
+    if not delay:
+        return
+    window = f"the last {delay['window_minutes']} minutes"
+    if not delay["minutes"]:
+        yield HealthCheck("delay", "ok", f"the cluster has delayed no scheduled run in {window}")
+        return
+    message = f"the cluster delayed or skipped scheduled runs in {delay['minutes']} of {window}"
+    if not delay["alerted_at"]:
+        yield HealthCheck("delay", "ok", f"{message}, which is too brief for an alert")
+        return
+    advice = (
+        "Check the nodes' CPU load, disks and network latency, the leader's first. Each skipped run "
+        "says what was late: croncord run list --reason cluster_delay"
+    )
+    yield HealthCheck("delay", "bad", message, advice)
 
 
 def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:

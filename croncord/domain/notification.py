@@ -33,6 +33,8 @@ Kind = Literal[
     "approval",
     "no_quorum",
     "quorum",
+    "delayed",
+    "on_time",
     "clock",
     "calendar",
     "report",
@@ -196,7 +198,9 @@ class Notice(_Value, frozen=True, kw_only=True):
 
     # `level.since` here and in `Watch`: from Python 3.14 on, a plain `since` means the field.
     kind: Annotated[
-        Kind, level.since(2, "unusual", "success", "approval", "clock", "calendar", "report")
+        Kind,
+        level.since(2, "unusual", "success", "approval", "clock", "calendar", "report"),
+        level.since(4, "delayed", "on_time"),
     ]
     at: _Moment
     job_id: str = ""
@@ -218,7 +222,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     must_end_by: Annotated[_Moment | None, level.since(2)] = None
     """Of `too_long`: when the run must have ended, if that is what it is told for."""
     since: _Moment | None = None
-    """Of `late`: since when nothing succeeded."""
+    """Of `late`: since when nothing succeeded. Of `delayed`: since when runs are delayed."""
     more: int = 0
     """How many more runs (`missed`) or deadlines (`too_long`) this notification covers."""
     source: Annotated[str, level.since(4)] = ""

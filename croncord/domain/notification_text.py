@@ -56,6 +56,8 @@ def headline(notice: Notice) -> str:
         "unusual": f"unusual run of {job}: {notice.detail}",
         "no_quorum": f"{notice.node} has lost quorum and cannot start runs",
         "quorum": f"{notice.node} has regained quorum",
+        "delayed": f"the cluster has repeatedly delayed or skipped scheduled runs{_since(notice)}",
+        "on_time": "the cluster starts scheduled runs on time again",
         "clock": f"the clock of {notice.node} was set back: upcoming runs were rescheduled",
         "calendar": f"the calendar {notice.calendar} "
         + (
@@ -90,6 +92,8 @@ def circumstances(notice: Notice) -> list[str]:
         lines.append(f"Scheduled for {_clock(notice.nominal_time)}{where}{attempt}.")
     if _is_repeating_skip(notice):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
+    if notice.kind == "delayed":
+        lines.append("Run `croncord doctor` for advice.")
     if notice.kind == "approval":
         lines += notice.detail.split("\n")
     elif notice.detail and notice.kind != "unusual":

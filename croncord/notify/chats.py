@@ -162,7 +162,7 @@ def _ran_or_will_run(answer: Answer) -> str | None:
 async def ntfy(to: Address, told: Told) -> Receipt:
     """Publish as JSON, which goes to the server itself, with the topic in the message."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
-    is_good = told.notice.kind in ("recovery", "success", "quorum", "test")
+    is_good = told.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
     lines = _first_lines(circumstances(told.notice), 3900, _utf8)
     said = _fitting(output(told.notice), 3900 - _utf8(lines), _utf8)
     body: dict[str, Any] = {

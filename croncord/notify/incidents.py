@@ -7,7 +7,7 @@ from croncord.domain.notification_text import circumstances, headline, output
 from croncord.notify.chats import Address, Told, id_in, without_tags
 from croncord.notify.webhook import Answer, Receipt, post_json
 
-_ENDS: Final = frozenset({"recovery", "success", "quorum", "test"})
+_ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "test"})
 _PRESSING: Final = frozenset({"failure", "lost", "no_quorum"})
 _NOT_CALLED: Final = "not sent: notifications about unusual runs do not open incidents"
 
@@ -75,6 +75,8 @@ def incident(told: Told) -> str:
     about = {
         "no_quorum": f"quorum/{notice.node}",
         "quorum": f"quorum/{notice.node}",
+        "delayed": "delay",
+        "on_time": "delay",
         "clock": f"clock/{notice.node}",
         "calendar": f"calendar/{notice.calendar}",
         "approval": f"approval/{notice.run_id}",

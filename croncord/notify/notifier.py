@@ -57,7 +57,8 @@ def alarms(
         and takes_too_long(job, run, state.watches.get(job.id, _NOTHING), now)
     ][:BATCH]
     found = deadlines.check(state, now)
-    if not (late or too_long or found.of_runs or found.missed):
+    ends_delay_alert = state.cluster_delays.has_ended(now)
+    if not (late or too_long or found.of_runs or found.missed or ends_delay_alert):
         return None
     return RaiseAlarms(
         at=now,
@@ -67,6 +68,7 @@ def alarms(
         too_long=tuple(too_long),
         deadlines=tuple(found.of_runs[:BATCH]),
         missed_deadlines=tuple(found.missed[:BATCH]),
+        ends_delay_alert=ends_delay_alert,
     )
 
 

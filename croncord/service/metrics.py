@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from croncord import __version__
+from croncord.domain.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
 from croncord.domain.health import Health
 from croncord.domain.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
@@ -134,6 +135,11 @@ class MetricsService:
             "croncord_scheduling_lag_seconds",
             "Scheduling lag: how long the oldest overdue scheduled run has been waiting for the leader to process it, in seconds",
             lag,
+        )
+        yield gauge(
+            "croncord_delayed_minutes",
+            f"Number of the last {WINDOW_MINUTES} minutes in which the cluster's own delay skipped a scheduled run or started one more than {LATE_START_SECONDS} seconds late",
+            len(self._state_client.state.cluster_delays.recent(self._state_client.now())),
         )
 
 

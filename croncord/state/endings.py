@@ -17,6 +17,7 @@ from croncord.domain.model import Job
 from croncord.domain.run import Run
 from croncord.state.alerts import tell_of_end
 from croncord.state.command import Command
+from croncord.state.delay_alert import record_delay
 from croncord.state.dependents import rows_after
 from croncord.state.joins import note_end, rows_of_join
 from croncord.state.state import ClusterState
@@ -45,6 +46,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             rows.append(row)
             todo += _count(state, row, command, is_correction=is_correction)
             tell_of_end(state, row, command.at)
+            record_delay(state, row, command.at)
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row
             following = () if is_correction else rows_after(state, row, command)

@@ -27,6 +27,7 @@ from croncord.state.alerts import (
     tell_of_unusual,
     unknown_channel,
 )
+from croncord.state.delay_alert import end_delay_alert
 from croncord.state.notify_commands import (
     DeleteChannel,
     DeliveryResult,
@@ -146,6 +147,7 @@ def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
     """Tell what is true now and was not told; the value holds the ids of those jobs and runs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
+    end_delay_alert(state, command)
     told: list[str] = []
     for job_id in command.late:
         job, watch = state.jobs.get(job_id), state.watches.get(job_id)

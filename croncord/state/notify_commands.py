@@ -82,6 +82,7 @@ class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
     """Of runs that will hardly end, or did not end, in time."""
     unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
+    ends_delay_alert: Annotated[bool, since(4)] = False
 
 
 class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The agreed tables about notifications: a part of the cluster's state."""
 
+from croncord.domain.delay_alert import Delays
 from croncord.domain.external_runs import ExternalRuns
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.state.table import Table
@@ -19,10 +20,17 @@ class NotifyTables:
         """Of the jobs that are in trouble, or must succeed within some time."""
         self.external_runs: Table[ExternalRuns] = Table()
         """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
+        self.delays: Table[Delays] = Table()
+        """At most one entry, named `cluster`; see `cluster_delays`. Since feature level 4."""
         self.deliveries: Table[Delivery] = Table()
         """Notices that no channel has taken yet, oldest first."""
         self.delivered: Table[Delivery] = Table()
         """The last ones that were taken, or dropped."""
+
+    @property
+    def cluster_delays(self) -> Delays:
+        """The cluster's own recent delays."""
+        return self.delays.get(NOTIFY_KEY) or Delays()
 
     @property
     def notify_rule(self) -> NotifySettings:

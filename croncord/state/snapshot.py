@@ -12,6 +12,7 @@ import msgspec
 
 from croncord.domain.audit_chain import ChainHead
 from croncord.domain.credentials import JobAddress, Link, Secret, Token, User
+from croncord.domain.delay_alert import Delays
 from croncord.domain.external_runs import ExternalRuns
 from croncord.domain.job_result import JobResult
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
@@ -60,6 +61,7 @@ class StateCopy(
     notify_settings: dict[str, NotifySettings] = {}
     watches: dict[str, Watch] = {}
     external_runs: dict[str, ExternalRuns] = {}
+    delays: dict[str, Delays] = {}
     deliveries: dict[str, Delivery] = {}
     delivered: dict[str, Delivery] = {}
     flows: dict[str, Flow] = {}
