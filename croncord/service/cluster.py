@@ -65,8 +65,7 @@ def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
             waiting[run.job_id] = waiting.get(run.job_id, 0) + 1
     jobs = {job.id: job for job in behind}
     jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
-    found = [_behind(job, now, waiting.get(job.id, 0)) for job in jobs.values()]
-    return found[:_JOBS_MAX]
+    return [_behind(job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)]
 
 
 def _behind(job: Job, now: datetime, waiting: int) -> CatchUp:

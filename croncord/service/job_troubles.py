@@ -1,16 +1,18 @@
 """Jobs that failed, or did not run when they should have, and have not succeeded since."""
 
-from collections.abc import Iterable, Iterator
-from datetime import timedelta
-from heapq import nlargest
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from heapq import heappush, heappushpop
 from typing import Final
 
-from croncord.domain.job_result import JobResult
+from sortedcontainers import SortedList
+
+from croncord.domain.job_result import RunEntry
 from croncord.domain.lifecycle import RunState
-from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
+from croncord.pacing import paced
 from croncord.service.caller import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.lookup import sees
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
 from croncord.state.commands import AnyCommand
@@ -20,6 +22,9 @@ from croncord.state.state import Outcome
 FOR: Final = timedelta(hours=24)
 """How long a failure needs attention."""
 _SHOWN: Final = 100
+
+_Rank = tuple[tuple[datetime, datetime, bool, int], str]
+"""The `order` of a run, and the id of its job."""
 
 
 class TroubledJob(View, frozen=True, kw_only=True):
@@ -43,60 +48,73 @@ class JobTroubles:
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
-        self._candidates: dict[str, JobResult | None] = {}
-        """By job id; None until the result is read after a change."""
+        self._candidates: dict[str, _Rank] = {}
+        """By job id, the rank of the job's newest run. None of its failures ranks higher."""
+        self._ranked: SortedList[_Rank] = SortedList()
         state_client.replica.subscribe(self._applied)
         state_client.replica.on_restored(self._restored)
         self._restored()
 
     def of(self, caller: Caller | None) -> list[TroubledJob]:
         """Return the newest 100 that the caller may see. None stands for the node, which sees all."""
-        newest = nlargest(_SHOWN, self._seen(caller), key=lambda it: (it[1].run.order, it[0].id))
+        state, since = self._state_client.state, self._state_client.now() - FOR
+        newest: list[tuple[_Rank, Failure]] = []
+        deleted = []
+        for rank in reversed(self._ranked):
+            if len(newest) == _SHOWN and rank < newest[0][0]:
+                break
+            job_id = rank[1]
+            if job_id not in state.jobs:
+                deleted.append(job_id)
+            elif failure := self._failure(caller, job_id, since):
+                push = heappush if len(newest) < _SHOWN else heappushpop
+                push(newest, ((failure.run.order, job_id), failure))
+        self._look(deleted)
         return [
             TroubledJob(
-                job=job.name,
-                job_id=job.id,
+                job=state.jobs[job_id].name,
+                job_id=job_id,
                 run=failure.run.id,
                 state=failure.run.state,
                 summary=failure.text,
                 nominal_time=iso_utc(failure.run.nominal_time),
             )
-            for job, failure in newest
+            for (_, job_id), failure in sorted(newest, reverse=True)
         ]
 
-    def ids(self, caller: Caller) -> frozenset[str]:
+    async def ids(self, caller: Caller) -> set[str]:
         """Return the ids of all failing jobs that the caller may see."""
-        return frozenset(job.id for job, _ in self._seen(caller))
+        since = self._state_client.now() - FOR
+        candidates = paced(list(self._candidates))
+        return {job_id async for job_id in candidates if self._failure(caller, job_id, since)}
 
-    def _seen(self, caller: Caller | None) -> Iterator[tuple[Job, Failure]]:
-        state, since = self._state_client.state, self._state_client.now() - FOR
-        for job_id, known in list(self._candidates.items()):
-            job = state.jobs.get(job_id)
-            result = state.results.get(job_id) or known or state.result_of(job_id)
-            self._candidates[job_id] = result
-            if job is None or not result.has_problems:
-                del self._candidates[job_id]
-                continue
-            failure = failure_of(state, job, result, since)
-            if failure and (caller is None or sees_job_id(state, caller, job_id)):
-                yield job, failure
+    def _failure(self, caller: Caller | None, job_id: str, since: datetime) -> Failure | None:
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        if job is None or (caller is not None and not sees(caller, job)):
+            return None
+        return failure_of(state, job, state.result_of(job_id), since)
 
     def _restored(self) -> None:
-        self._candidates = {}
+        self._candidates, self._ranked = {}, SortedList()
         self._look(self._state_client.state.recent)
 
     def _applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
         self._look(dict.fromkeys(row.job_id for row in outcome.rows))
 
     def _look(self, job_ids: Iterable[str]) -> None:
-        state = self._state_client.state
         for job_id in job_ids:
-            if (result := state.results.get(job_id)) is not None:
-                is_candidate = result.has_problems
-            else:
-                rows = state.recent.get(job_id, ())
-                is_candidate = any(row.state is not RunState.SUCCEEDED for row in rows)
-            if is_candidate:
-                self._candidates[job_id] = None
-            else:
-                self._candidates.pop(job_id, None)
+            if (old := self._candidates.pop(job_id, None)) is not None:
+                self._ranked.remove(old)
+            if runs := self._runs_if_candidate(job_id):
+                rank = self._candidates[job_id] = max(run.order for run in runs), job_id
+                self._ranked.add(rank)
+
+    def _runs_if_candidate(self, job_id: str) -> list[RunEntry]:
+        state = self._state_client.state
+        if (result := state.results.get(job_id)) is not None:
+            tables = result.latest, result.conclusive, result.dropped
+            return [run for it in tables for run in it.values()] if result.has_problems else []
+        rows = state.recent.get(job_id, ())
+        is_candidate = any(row.state is not RunState.SUCCEEDED for row in rows)
+        return [RunEntry.of(row) for row in rows] if is_candidate else []

@@ -5,8 +5,11 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
+import msgspec
+
 from croncord.domain.eligibility import is_leaving
 from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
@@ -15,6 +18,7 @@ from croncord.service.lookup import sees_job_id
 from croncord.service.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
+from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
 
@@ -52,9 +56,10 @@ def _stranded(
         return
     since = state_client.now() - AFTER
     late = [run for run in state.open_runs.values() if _is_late(run, since)]
+    reasons = _Reasons(state, leader, node_reports)
     for run in sorted(late, key=lambda run: run.due_at):
         is_visible = caller is None or sees_job_id(state, caller, run.job_id)
-        if is_visible and (reason := _reason(state, run, leader, node_reports)):
+        if is_visible and (reason := reasons.of(run)):
             yield StrandedRun(
                 job=run.job,
                 job_id=run.job_id,
@@ -77,16 +82,43 @@ def _is_for_leaving_worker(state: ClusterState, run: Run) -> bool:
     return run.trigger is Trigger.EVERY_NODE and bool(run.by and node and is_leaving(node))
 
 
-def _reason(state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]) -> str:
-    """Return why a late run does not start; empty when it only waits for other runs to end."""
-    job = state.job_version(run.job_id, run.job_version)
-    if job is None or _is_for_leaving_worker(state, run):
-        return ""
-    if run.node is not None:
-        return "" if held_up(state, run) else f"node {run.node} has not started the run"
-    reason = no_node(state, run, job, leader, node_reports)
-    if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
-        return drained
-    if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
-        return refusing
-    return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](job.spec)
+class _Reasons:
+    """Explains late runs at one moment. Looks at the nodes once for all runs with the same needs."""
+
+    def __init__(
+        self, state: ClusterState, leader: str, node_reports: Sequence[NodeReport]
+    ) -> None:
+        self._state = state
+        self._leader = leader
+        self._node_reports = node_reports
+        self._by_version: dict[tuple[str, int, str], str] = {}
+        self._by_needs: dict[bytes, Reason | None] = {}
+
+    def of(self, run: Run) -> str:
+        """Return why a late run does not start; empty if it only waits for other runs to end."""
+        state = self._state
+        if run.target and _is_for_leaving_worker(state, run):
+            return ""
+        if run.node is not None:
+            is_known = state.job_version(run.job_id, run.job_version) is not None
+            is_free = is_known and not held_up(state, run)
+            return f"node {run.node} has not started the run" if is_free else ""
+        key = run.job_id, run.job_version, run.target
+        if key not in self._by_version:
+            job = state.job_version(run.job_id, run.job_version)
+            self._by_version[key] = "" if job is None else self._without_node(run, job)
+        return self._by_version[key]
+
+    def _without_node(self, run: Run, job: Job) -> str:
+        state, spec = self._state, job.spec
+        needs = msgspec.msgpack.encode(
+            (run.target, spec.target, tags_of(state, job), spec.limits.cpu_percent)
+        )
+        if needs not in self._by_needs:
+            self._by_needs[needs] = no_node(state, run, job, self._leader, self._node_reports)
+        reason = self._by_needs[needs]
+        if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
+            return drained
+        if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
+            return refusing
+        return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](spec)
