@@ -10,10 +10,11 @@ from croncord.domain.fields import write_fields
 from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.preview import iso_utc
 from croncord.errors import FieldError, Invalid, NotFound
+from croncord.pacing import paced
 from croncord.service.calendar_feeds import CalendarFeeds
 from croncord.service.calendar_reader import CalendarReader
 from croncord.service.caller import Caller
-from croncord.service.lookup import seen_jobs
+from croncord.service.job_references import job_names_by
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, Time, View
 from croncord.state.commands import DeleteCalendar, PutCalendar
@@ -78,12 +79,13 @@ class CalendarService:
         """Return all calendars by name."""
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
-        return [self._json(caller, calendar) for _, calendar in sorted(agreed.calendars.items())]
+        return await self._views(caller, [it for _, it in sorted(agreed.calendars.items())])
 
     async def get(self, caller: Caller, name: str, *, stale: bool = False) -> Json:
         """Return one calendar. Raises NotFound."""
         caller.require("viewer")
-        return self._json(caller, _find(await self._state_client.read(stale=stale), name))
+        calendar = _find(await self._state_client.read(stale=stale), name)
+        return (await self._views(caller, [calendar]))[0]
 
     async def days(
         self, caller: Caller, name: str, first: date, count: int
@@ -161,7 +163,7 @@ class CalendarService:
         calendar: Calendar = await self._state_client.propose(
             lambda at: PutCalendar(at=at, by=caller.name, calendar=spec, source=source)
         )
-        return self._json(caller, calendar)
+        return (await self._views(caller, [calendar]))[0]
 
     async def delete(self, caller: Caller, name: str) -> None:
         """Delete a calendar. Raises Conflict while a job names it."""
@@ -170,9 +172,14 @@ class CalendarService:
             lambda at: DeleteCalendar(at=at, by=caller.name, name=name)
         )
 
-    def _json(self, caller: Caller, calendar: Calendar) -> Json:
+    async def _views(self, caller: Caller, calendars: Sequence[Calendar]) -> Rows:
+        if not calendars:
+            return []
+        jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.calendars)
+        return [self._json(it, jobs.get(it.spec.name, ())) async for it in paced(calendars)]
+
+    def _json(self, calendar: Calendar, jobs: Iterable[str]) -> Json:
         spec = calendar.spec
-        jobs = seen_jobs(self._state_client.state, caller)
         view = CalendarView(
             name=spec.name,
             kind=spec.kind,
@@ -190,7 +197,7 @@ class CalendarService:
                 next_at=iso_utc(calendar.source.next_at),
                 error=calendar.source.error,
             ),
-            jobs=sorted(job.name for job in jobs if spec.name in job.spec.calendars),
+            jobs=[*jobs],
             updated_at=iso_utc(calendar.updated_at),
             updated_by=calendar.updated_by,
         )

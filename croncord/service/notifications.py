@@ -2,7 +2,7 @@
 
 import json
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
@@ -37,7 +37,8 @@ from croncord.schedule.zones import zone_info
 from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.filters import Values, values_of
-from croncord.service.lookup import find_job, seen_jobs, sees_job_id
+from croncord.service.job_references import job_names_by
+from croncord.service.lookup import find_job, sees_job_id
 from croncord.service.notify_views import (
     ChannelBody,
     ChannelView,
@@ -123,7 +124,7 @@ class NotificationService:
         """Return the channels by name, for those who may name them in jobs."""
         caller.require_some_job("edit")
         agreed = await self._state_client.read(stale=stale)
-        return [self._channel(caller, channel) for _, channel in sorted(agreed.channels.items())]
+        return await self._views(caller, *(it for _, it in sorted(agreed.channels.items())))
 
     async def put_channel(self, caller: Caller, name: str, fields: Json) -> Json:
         """Create a channel or replace it. Raises Invalid."""
@@ -172,7 +173,7 @@ class NotificationService:
         channel = await self._state_client.propose(command)
         if body.make_default and name not in self._state_client.state.notify_rule.channels:
             await self._state_client.propose(lambda at: self._adding_default(caller, name, at))
-        return self._channel(caller, channel)
+        return (await self._views(caller, channel))[0]
 
     def _adding_default(self, caller: Caller, name: str, at: datetime) -> SetNotifySettings:
         old = self._state_client.state.notify_rule
@@ -193,6 +194,7 @@ class NotificationService:
         return bool(agreed.channels) and any(
             "failure" in kinds_of(job, rule) and channels_of(job, rule)
             for job in agreed.jobs.values()
+            if job.spec.notify.channels or job.spec.notify.on
         )
 
     def recipients(self, caller: Caller, job: str) -> Recipients:
@@ -307,18 +309,20 @@ class NotificationService:
             raise NotReady("this node has no encryption key, so it cannot store secrets")
         return self._vault.seal(name, value), self._vault.key_id
 
-    def _channel(self, caller: Caller, channel: Channel) -> Json:
+    async def _views(self, caller: Caller, *channels: Channel) -> Rows:
+        if not channels:
+            return []
+        state = self._state_client.state
+        jobs = await job_names_by(state, caller, lambda spec: spec.notify.channels)
+        return [self._channel(caller, it, jobs.get(it.name, ())) for it in channels]
+
+    def _channel(self, caller: Caller, channel: Channel, jobs: Iterable[str]) -> Json:
         agreed = self._state_client.state
-        users = [
-            job.name
-            for job in seen_jobs(agreed, caller)
-            if channel.name in job.spec.notify.channels
-        ]
         is_sealed_for_us = self._vault is not None and self._vault.opens(channel.key_id)
         view: ChannelView = channel_view(
             channel,
             is_default=channel.name in agreed.notify_rule.channels,
-            jobs=sorted(users),
+            jobs=[*jobs],
             is_readable=not channel.sealed or is_sealed_for_us,
             shows_body=caller.may("admin"),
         )

@@ -1,5 +1,6 @@
 """Secrets: set, listed by name, given to runs, never shown."""
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Any
 
@@ -11,9 +12,11 @@ from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
+from croncord.pacing import paced
 from croncord.ports import Vault
 from croncord.service.caller import Caller
-from croncord.service.lookup import may_use_secret, seen_jobs
+from croncord.service.job_references import job_names_by
+from croncord.service.lookup import may_use_secret
 from croncord.service.resealing import ResealReport, keep_worker_keys_current, reseal
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Rows, Time, View
@@ -64,11 +67,8 @@ class SecretService:
         """Return the secrets by name, without their values: those that the caller's jobs may use."""
         caller.require_some_job("edit")
         agreed = await self._state_client.read()
-        return [
-            self._json(caller, secret)
-            for _, secret in sorted(agreed.secrets.items())
-            if may_use_secret(caller, secret)
-        ]
+        usable = [it for _, it in sorted(agreed.secrets.items()) if may_use_secret(caller, it)]
+        return await self._views(caller, *usable)
 
     async def put(self, caller: Caller, name: str, fields: Json) -> Json:
         """Set a secret, or replace its value. Runs that are under way keep the old one.
@@ -101,7 +101,7 @@ class SecretService:
             return PutSecret(at=at, by=caller.name, secret=secret)
 
         secret: Secret = await self._state_client.propose(command)
-        return self._json(caller, secret)
+        return (await self._views(caller, secret))[0]
 
     async def delete(self, caller: Caller, name: str, *, force: bool = False) -> None:
         """Delete a secret. Raises NotFound; Conflict while a job names it, unless forced."""
@@ -119,12 +119,17 @@ class SecretService:
         assert self._vault is not None, "every daemon has a vault"
         await keep_worker_keys_current(self._state_client, self._vault)
 
-    def _json(self, caller: Caller, secret: Secret) -> Json:
-        jobs = seen_jobs(self._state_client.state, caller)
+    async def _views(self, caller: Caller, *secrets: Secret) -> Rows:
+        if not secrets:
+            return []
+        jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.secrets)
+        return [self._json(caller, it, jobs.get(it.name, ())) async for it in paced(secrets)]
+
+    def _json(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> Json:
         view = SecretView(
             name=secret.name,
             tags=[tag for tag in secret.tags if caller.may_job("read", [tag])],
-            jobs=sorted(job.name for job in jobs if secret.name in job.spec.secrets),
+            jobs=[*jobs],
             is_readable=self._vault is not None and self._vault.opens(secret.key_id),
             updated_at=iso_utc(secret.updated_at),
             updated_by=secret.updated_by,
