@@ -9,6 +9,7 @@ same rules to a job.
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from graphlib import TopologicalSorter
+from itertools import accumulate
 from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 
 from croncord.domain.lifecycle import Reason, RunState
@@ -110,7 +111,7 @@ def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T
     kept: list[T] = []
     for item in reversed(ordered):
         slot = slot_of(item)
-        above = [slot[:index] for index, character in enumerate(slot) if character == "/"]
+        above = list(accumulate(slot.split("/")[:-1], "{}/{}".format))
         if slot not in later and slot not in above_later and later.isdisjoint(above):
             kept.append(item)
         later.add(slot)

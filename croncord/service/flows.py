@@ -18,12 +18,13 @@ from croncord.domain.outcome import (
 )
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
-from croncord.domain.run_summary import RunSummary
+from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import NotFound
+from croncord.pacing import checkpoint, paced
 from croncord.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import job_in_reach, run_in_reach, text_in_reach
-from croncord.service.lookup import job_ids_in_reach, sees
+from croncord.service.lookup import job_ids_in_reach, sees_job_id
 from croncord.service.pending_reason import waits_for
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
@@ -36,6 +37,8 @@ ROWS_MAX: Final = 1000
 _ALL_ROWS: Final = 1_000_000
 _ENOUGH: Final = 3
 """From so many runs on it is known how long a job usually takes."""
+_HISTORIES_MAX: Final = 100
+"""The run history is read for the steps of workflows up to this size."""
 WAITING, NOT_STARTED = "waiting", "not_started"
 
 
@@ -110,27 +113,30 @@ class FlowService:
             agreed, self._ledger, run_record(agreed, self._ledger, asked.id).flow_id
         )
         jobs = _jobs(agreed, rows)
+        await checkpoint()
         whole = shown = workflow_outcome(rows, jobs)
         if caller.is_limited:
-            seen = job_ids_in_reach(agreed, caller)
-            rows = [run for run in rows if seen is None or run.job_id in seen]
-            visible = (job for job in jobs.values() if sees(caller, job))
+            await checkpoint()
+            agreed = self._state_client.state
+            rows = [run for run in rows if sees_job_id(agreed, caller, run.job_id)]
+            visible = (job for job in jobs.values() if sees_job_id(agreed, caller, job.id))
             jobs = {job.id: job_in_reach(agreed, caller, job) for job in visible}
             shown = _restricted(whole, workflow_outcome(rows, jobs))
         by_job: dict[str, list[Run]] = {}
-        for run in rows[:ROWS_MAX]:
+        async for run in paced(rows[:ROWS_MAX]):
             by_job.setdefault(run.job_id, []).append(
-                run_in_reach(agreed, self._ledger, caller, run)
+                run_in_reach(self._state_client.state, self._ledger, caller, run)
             )
-        recent = await self._runs.recent(caller, jobs)
+        usual = await self._usual(caller, jobs)
         names = {step.job for step in shown.steps}
         parts = []
-        for step in shown.steps:
+        async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])
-            part = _part(step, jobs.get(step.job_id), runs, names)
+            shown_runs = [run_json(run) async for run in paced(runs)]
+            part = _part(step, jobs.get(step.job_id), shown_runs, names)
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
-                part["text"] = self._waits(agreed, caller, waiting)
-            parts.append(part | {"usual_ms": _usual_ms(recent.get(step.job_id, []))})
+                part["text"] = self._waits(self._state_client.state, caller, waiting)
+            parts.append(part | {"usual_ms": usual.get(step.job_id)})
         return {
             "flow": asked.flow_id,
             "state": "failed" if whole.state == "incomplete" else whole.state,
@@ -165,6 +171,16 @@ class FlowService:
             run.job_id
         }
         return any(seen is None or job_id in seen for job_id in others)
+
+    async def _usual(self, caller: Caller, job_ids: Collection[str]) -> dict[str, int | None]:
+        """Return the typical duration of each job; in a large workflow, from its last few runs."""
+        if len(job_ids) <= _HISTORIES_MAX:
+            recent = await self._runs.recent(caller, job_ids)
+            return {job_id: _usual_ms(rows) for job_id, rows in recent.items()}
+        return {
+            job_id: _usual_ms(map(summary_of, self._state_client.state.recent.get(job_id, ())))
+            async for job_id in paced(job_ids)
+        }
 
     def _waits(self, agreed: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()
@@ -230,7 +246,7 @@ def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOut
     return WorkflowOutcome(tuple(steps))
 
 
-def _part(step: StepOutcome, job: Job | None, runs: Sequence[Run], names: Collection[str]) -> Json:
+def _part(step: StepOutcome, job: Job | None, runs: list[Json], names: Collection[str]) -> Json:
     """Return a step of the view; `names` are the jobs of all steps."""
     group = step.group
     if group is None:
@@ -247,7 +263,7 @@ def _part(step: StepOutcome, job: Job | None, runs: Sequence[Run], names: Collec
         "after": list(dict.fromkeys(after)),
         "after_mode": "any" if job is None else job.spec.after_mode,
         "text": step.text,
-        "runs": [run_json(run) for run in runs],
+        "runs": runs,
         "go_on_from": [run.id for run in group.runs if _has_stopped(run)] if group else [],
     }
 

@@ -1,8 +1,9 @@
 """The next tick of a job that its calendars let run."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncGenerator, Container
 from datetime import UTC, datetime, timedelta
 from heapq import heappop, heappush
+from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -10,12 +11,14 @@ import msgspec
 from croncord.calendars import DAYS_AHEAD, closed_by, closed_until
 from croncord.domain.model import Calendar, Job
 from croncord.domain.ticks import undecided_ticks
+from croncord.pacing import checkpoint
 from croncord.state.state import ClusterState
 
 LOOKED_AT: Final = 500
 """So many ticks are looked at in one go, those of a time that a calendar closes as one. The next who asks
 looks further, a year ahead at most."""
 _KNOWN_MAX: Final = 20_000
+_BATCH: Final = 50
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 
@@ -46,7 +49,8 @@ class OpenTicks:
 
     def next(self, state: ClusterState, job: Job) -> datetime | None:
         """Return when the job runs next by its schedule; None also when that is too far to tell yet."""
-        due, calendars = job.next_due, state.calendars_of(job)
+        due = job.next_due
+        calendars = state.calendars_of(job) if job.spec.calendars else []
         if job.spec.paused or due is None or not calendars:
             return None if job.spec.paused else due
         key = (job.version, job.anchor, calendars)
@@ -84,16 +88,29 @@ class OpenTicks:
             self._closed[calendar.spec.name] = calendar, start, end
         return end
 
-    def in_order(self, state: ClusterState) -> Iterator[tuple[datetime, Job]]:
-        """Yield the jobs that will run by schedule, with the time, the next one first."""
-        later: list[tuple[datetime, str]] = []
-        for job in state.jobs_by_tick():
-            assert job.next_due is not None, "it is in the order of ticks"
-            while later and later[0][0] < job.next_due:
-                at, job_id = heappop(later)
-                yield at, state.jobs[job_id]
-            if (due := self.next(state, job)) is not None:
-                heappush(later, (due, job.id))
+    async def in_order(
+        self, state: ClusterState, job_ids: Container[str] | None
+    ) -> AsyncGenerator[tuple[datetime, Job], None]:
+        """Yield the jobs that will run by schedule, with the time, the next one first.
+
+        `job_ids` is None for all jobs. A job that becomes due meanwhile is yielded only once.
+        """
+        later: list[tuple[datetime, str, Job]] = []
+        seen: set[str] = set()
+        after = None
+        while batch := list(islice(state.jobs_by_tick(after), _BATCH)):
+            for job in batch:
+                assert job.next_due is not None, "it is in the order of ticks"
+                after = job.next_due, job.id
+                if job.id in seen or (job_ids is not None and job.id not in job_ids):
+                    continue
+                seen.add(job.id)
+                while later and later[0][0] < job.next_due:
+                    at, _, earlier = heappop(later)
+                    yield at, earlier
+                if (due := self.next(state, job)) is not None:
+                    heappush(later, (due, job.id, job))
+            await checkpoint()
         while later:
-            at, job_id = heappop(later)
-            yield at, state.jobs[job_id]
+            at, _, job = heappop(later)
+            yield at, job

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
@@ -16,6 +17,7 @@ from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.pacing import paced
 from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.run_files import StoredFiles
 from croncord.service.caller import Caller
@@ -25,6 +27,7 @@ from croncord.service.hidden_jobs import run_in_reach, text_in_reach
 from croncord.service.lookup import (
     is_own_trial,
     job_ids_in_reach,
+    open_runs_of,
     sees_job_id,
 )
 from croncord.service.paging import check_limit
@@ -130,7 +133,7 @@ class RunService:
         shown.sort(key=list_order, reverse=True)
         told = self._progress()
         return {
-            "items": [run_json(_with_progress(run, told)) for run in shown],
+            "items": [run_json(_with_progress(run, told)) async for run in paced(shown)],
             "next_cursor": next_cursor,
             "skipped": [series_json(each) for each in series],
         }
@@ -209,12 +212,16 @@ class RunService:
         self, caller: Caller, job_ids: Iterable[str], n: int = 30
     ) -> dict[str, Sequence[RunSummary]]:
         """Return the last `n` rows of each job in short, newest first, from this node's own copy."""
-        agreed = self._state_client.state
         return {
             job_id: self._newest(agreed, job_id, n)
-            for job_id in job_ids
-            if sees_job_id(agreed, caller, job_id)
+            async for job_id in paced(job_ids)
+            if sees_job_id(agreed := self._state_client.state, caller, job_id)
         }
+
+    def active_counts(self, caller: Caller) -> Counter[RunState]:
+        """Return how many of the caller's runs are queued and running, by this node's own copy."""
+        agreed = self._state_client.state
+        return Counter(run.state for run in open_runs_of(agreed, job_ids_in_reach(agreed, caller)))
 
     def _newest(self, agreed: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
         rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}

@@ -10,33 +10,24 @@ from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from functools import partial
-from itertools import islice, takewhile
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
-from croncord.calendars import closed_by
 from croncord.domain.credentials import Grant
-from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import ticks_after
 from croncord.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, seen_jobs
 from croncord.service.open_ticks import OpenTicks
+from croncord.service.planned_runs import PlannedRuns
 from croncord.service.state_client import StateClient
 from croncord.service.upcoming import coming
 from croncord.service.views import Json
-from croncord.state.state import ClusterState
 
 FRESH_SECONDS = (5.0, 60.0)
 """How long a count is good, at least and at most; between them a hundred times what it took."""
-PAST_HOURS, AHEAD_HOURS = 12, 25
+PAST_HOURS = 12
 STEP_MINUTES = 30
-_TICKS_MAX = 1440
 _ROWS_MAX, _ROWS_AT_ONCE = 20_000, 250
-_JOBS_AT_ONCE = 20
-_COLLISIONS = 10
-_RANKED = 400
-_COLLISION_JOBS = 3
 _REACHES_MAX = 50
 
 T = TypeVar("T")
@@ -85,8 +76,7 @@ class TimelineService:
         self._open_ticks = OpenTicks()
         self._seen: OrderedDict[Reach, tuple[Remembered[Json], Remembered[Json]]] = OrderedDict()
         """Counts by who may see what, those asked for last at the end."""
-        self._hour: datetime | None = None
-        self._ticks: dict[Any, tuple[datetime, ...] | None] = {}
+        self._planned: PlannedRuns | None = None
 
     async def past(self, caller: Caller) -> Json:
         """Return `{since, step_minutes, steps, is_partial}`: final rows of twelve hours by state.
@@ -107,11 +97,11 @@ class TimelineService:
         caller.require("viewer")
         return await self._of(caller)[1].get()
 
-    def coming(self, caller: Caller) -> Json:
+    async def coming(self, caller: Caller) -> Json:
         """Return what starts next, from this node's own copy: `{seldom, often}`."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
-        return coming(state, caller, now, self._open_ticks)
+        return await coming(state, caller, now, self._open_ticks)
 
     def forget_plan(self) -> None:
         """Count what is ahead anew: somebody on this node changed schedules and wants to see it."""
@@ -161,79 +151,11 @@ class TimelineService:
         }
 
     async def _count_ahead(self, caller: Caller) -> Json:
-        hour = _floor(self._state_client.now(), 60)
-        if hour != self._hour:
-            self._hour, self._ticks = hour, {}
-        state = self._state_client.state
-        minutes = [0] * (AHEAD_HOURS * 60)
-        jobs_at: dict[int, list[Job]] = {}
-        often = 0
-        for index, job in enumerate(list(seen_jobs(state, caller))):
-            if index % _JOBS_AT_ONCE == 0:
-                await asyncio.sleep(0)
-            if job.spec.paused:
-                continue
-            ticks = self._ticks_of(job, hour)
-            if ticks is None:
-                often += 1
-                continue
-            for tick in _open_ticks(state, job, ticks):
-                minute = int((tick - hour).total_seconds()) // 60
-                minutes[minute] += 1
-                jobs_at.setdefault(minute, []).append(job)
-        first = int((self._state_client.now() - hour).total_seconds()) // 60
-        coming = {minute: jobs for minute, jobs in jobs_at.items() if minute >= first}
-        collisions = [
-            {
-                "at": iso_utc(hour + timedelta(minutes=times[0])),
-                "times": len(times),
-                "launches": len(coming[times[0]]),
-                "jobs": [_short(job) for job in coming[times[0]]],
-            }
-            for times in _fullest(coming)
-        ]
-        return {
-            "since": iso_utc(hour),
-            "minutes": minutes,
-            "often": often,
-            "collisions": collisions,
-        }
-
-    def _ticks_of(self, job: Job, hour: datetime) -> tuple[datetime, ...] | None:
-        """Return the job's ticks after the hour began, None when there are too many."""
-        spec = job.spec
-        own = job.id if any("H" in expr for expr in spec.schedule) else ""
-        anchor = job.anchor if any("@every" in expr for expr in spec.schedule) else None
-        key = (spec.schedule, spec.timezone, spec.dst, spec.start_at, spec.end_at, own, anchor)
-        if key not in self._ticks:
-            end = hour + timedelta(hours=AHEAD_HOURS)
-            just_before = hour - timedelta(milliseconds=1)
-            ticks = ticks_after(spec, job.id, job.anchor, just_before)
-            found = tuple(islice(takewhile(lambda tick: tick < end, ticks), _TICKS_MAX * 2))
-            self._ticks[key] = None if len(found) == _TICKS_MAX * 2 else found
-        return self._ticks[key]
-
-
-def _open_ticks(state: ClusterState, job: Job, ticks: tuple[datetime, ...]) -> tuple[datetime, ...]:
-    calendars = state.calendars_of(job)
-    if not calendars:
-        return ticks
-    return tuple(tick for tick in ticks if not closed_by(calendars, tick))
-
-
-def _fullest(jobs_at: dict[int, list[Job]]) -> list[list[int]]:
-    """Return the minutes in which most jobs begin, those of the same jobs together."""
-    ranked = sorted(jobs_at, key=lambda minute: (-len(jobs_at[minute]), minute))
-    together: dict[tuple[str, ...], list[int]] = {}
-    for minute in ranked[:_RANKED]:
-        if len(jobs_at[minute]) >= _COLLISION_JOBS:
-            together.setdefault(tuple(job.id for job in jobs_at[minute]), []).append(minute)
-    return list(together.values())[:_COLLISIONS]
+        state, now = self._state_client.state, self._state_client.now()
+        if self._planned is None or self._planned.hour != _floor(now, 60):
+            self._planned = PlannedRuns(_floor(now, 60))
+        return await self._planned.count(state, seen_jobs(state, caller), now)
 
 
 def _floor(at: datetime, minutes: int) -> datetime:
     return at.replace(minute=at.minute // minutes * minutes, second=0, microsecond=0)
-
-
-def _short(job: Job) -> Json:
-    return {"id": job.id, "name": job.name, "schedule": list(job.spec.schedule)}

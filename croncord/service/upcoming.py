@@ -1,7 +1,9 @@
 """What starts next: one by one what starts seldom, and by their pace jobs that start all the time."""
 
+from contextlib import aclosing
 from datetime import datetime, timedelta
 from heapq import nsmallest
+from operator import itemgetter
 
 import msgspec
 
@@ -9,8 +11,9 @@ from croncord.domain.fields import write_fields
 from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.ticks import pace
+from croncord.pacing import checkpoint
 from croncord.service.caller import Caller
-from croncord.service.lookup import sees
+from croncord.service.lookup import job_ids_in_reach, sees
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.views import Json, Time, View
 from croncord.state.state import ClusterState
@@ -18,6 +21,7 @@ from croncord.state.state import ClusterState
 OFTEN_SECONDS = 3600
 """Jobs with no more than this between two ticks start often."""
 _SELDOM_TOLD, _NAMED = 8, 3
+_BATCH = 50
 
 
 class NextJob(View, frozen=True, kw_only=True):
@@ -53,35 +57,45 @@ class Coming(View, frozen=True, kw_only=True):
     """The others that are due within the hour, by pace, the fastest first."""
 
 
-def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks) -> Json:
-    """Tell what starts next.
+async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks) -> Json:
+    """Return the next runs.
 
-    Looks an hour ahead, and further until enough is found that starts seldom: so the cost follows what
-    is due, not how many jobs there are.
+    Looks an hour ahead, and further until enough infrequent jobs are found, so the cost follows what
+    is due and not the number of jobs.
     """
     seldom: list[NextJob] = []
     later: list[NextJob] = []
-    often: dict[int, list[NextJob]] = {}
+    often: dict[int, list[tuple[datetime, str, Job]]] = {}
     # With a minute more: a tick is decided before it is due, and then the next one counts.
     hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
-    for at, job in open_ticks.in_order(state):
-        if at > hour_ahead and len(seldom) >= _SELDOM_TOLD:
-            break
-        if not sees(caller, job):
-            continue
-        seconds = pace(job.spec.schedule, job.spec.timezone)
-        if seconds is not None and seconds <= OFTEN_SECONDS and at <= hour_ahead:
-            often.setdefault(seconds, []).append(_told(job, at))
-            continue
-        found = seldom if seconds is None or seconds > OFTEN_SECONDS else later
-        if len(found) < _SELDOM_TOLD:
-            found.append(_told(job, at))
+    async with aclosing(open_ticks.in_order(state, job_ids_in_reach(state, caller))) as due:
+        count = 0
+        async for at, job in due:
+            if at > hour_ahead and len(seldom) >= _SELDOM_TOLD:
+                break
+            count += 1
+            if count % _BATCH == 0:
+                await checkpoint()
+            spec = job.spec
+            seconds = pace(spec.schedule, spec.timezone)
+            if seconds is not None and seconds <= OFTEN_SECONDS and at <= hour_ahead:
+                often.setdefault(seconds, []).append((at, spec.name, job))
+                continue
+            found = seldom if seconds is None or seconds > OFTEN_SECONDS else later
+            if len(found) < _SELDOM_TOLD:
+                found.append(_told(job, at))
     seldom = nsmallest(_SELDOM_TOLD, [*seldom, *_asked_for(state, caller)], key=_order)
     seldom += later[: _SELDOM_TOLD - len(seldom)]
     view = Coming(
         seldom=sorted(seldom, key=_order),
         often=[
-            Pace(every_seconds=seconds, total=len(jobs), jobs=nsmallest(_NAMED, jobs, key=_order))
+            Pace(
+                every_seconds=seconds,
+                total=len(jobs),
+                jobs=[
+                    _told(job, at) for at, _, job in nsmallest(_NAMED, jobs, key=itemgetter(0, 1))
+                ],
+            )
             for seconds, jobs in sorted(often.items())
         ],
     )
@@ -93,7 +107,9 @@ def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
     """Return runs that wait for a time that somebody asked for."""
     later = [run for run in state.open_runs.values() if run.is_later]
     jobs = ((run, state.jobs.get(run.job_id)) for run in later)
-    return [_once(job, run.due_at) for run, job in jobs if job is not None and sees(caller, job)]
+    seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
+    first = nsmallest(_SELDOM_TOLD, seen, key=lambda it: (it[1], it[0].name))
+    return [_once(job, at) for job, at in first]
 
 
 def _once(job: Job, at: datetime) -> NextJob:

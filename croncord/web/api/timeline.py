@@ -19,7 +19,7 @@ async def ahead(call: Call[NoQuery]) -> web.Response:
 
 async def coming(call: Call[NoQuery]) -> web.Response:
     """GET /timeline/coming."""
-    return json_answer(call.services.timeline.coming(call.caller))
+    return json_answer(await call.services.timeline.coming(call.caller))
 
 
 ENDPOINTS = (

@@ -5,8 +5,9 @@ from typing import Any, NamedTuple
 
 from croncord.domain.lifecycle import Reason
 from croncord.domain.model import join_names
-from croncord.domain.outcome import StepOutcome
+from croncord.domain.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
+from croncord.pacing import paced
 from croncord.service.caller import Caller
 from croncord.service.job_troubles import TroubledJob
 from croncord.service.lookup import sees_job_id
@@ -37,28 +38,35 @@ class Attention(NamedTuple):
     may_start: bool
 
 
-def attention(
+async def attention(
     services: Services, caller: Caller, failures: Mapping[str, Mapping[str, Any]]
 ) -> list[Attention]:
     """Return the newest jobs that need attention; `failures` is by job id."""
     found = []
-    for job in services.cluster.troubles.of(caller)[:_SHOWN]:
+    outcomes: dict[str, WorkflowOutcome] = {}
+    async for job in paced(services.cluster.troubles.of(caller)[:_SHOWN]):
         try:
             run = run_json(services.runs.row(services.replica.state, caller, job.run))
         except NotFound:
             found.append(Attention(job, None, None, None, may_start=False))
             continue
         may_start = services.runs.may_start(caller, job.job_id)
-        workflow = _workflow(services, caller, run)
+        workflow = _workflow(services, caller, run, outcomes)
         found.append(Attention(job, run, failures.get(job.job_id), workflow, may_start))
     return found
 
 
-def _workflow(services: Services, caller: Caller, run: Json) -> Workflow | None:
+def _workflow(
+    services: Services, caller: Caller, run: Json, outcomes: dict[str, WorkflowOutcome]
+) -> Workflow | None:
+    """Return the run's workflow. `outcomes` caches the workflow runs, by id."""
     state = services.replica.state
-    if not (run["upstream"] or state.jobs_after(state.jobs[run["job_id"]].name)):
+    job = state.jobs.get(run["job_id"])
+    if not (run["upstream"] or (job and state.jobs_after(job.name))):
         return None
-    steps = services.flows.workflow(run["id"]).steps
+    if run["flow"] not in outcomes:
+        outcomes[run["flow"]] = services.flows.workflow(run["id"])
+    steps = outcomes[run["flow"]].steps
     seen = [step for step in steps if sees_job_id(state, caller, step.job_id)]
     if len(seen) < 2:
         return None

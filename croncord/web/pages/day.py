@@ -2,11 +2,13 @@
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from aiohttp import web
 from markupsafe import Markup
 
+from croncord.pacing import paced
 from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.charts import minute_strip
@@ -43,8 +45,8 @@ class DayPage:
         ahead = await self._frame.services.timeline.ahead(auth.caller(request))
         hours = hours_of(ahead, self._frame.choices(request).zone)
         collisions = [
-            {**it, "spreadable": [job for job in it["jobs"] if _can_spread(job)]}
-            for it in ahead["collisions"]
+            {**it, "spreadable": [job for job in it["jobs"] if _can_spread(*job["schedule"])]}
+            async for it in paced(ahead["collisions"])
         ]
         context = {
             "hours": hours,
@@ -78,5 +80,6 @@ def hours_of(ahead: Mapping[str, Any], zone: str) -> list[Hour]:
     return found
 
 
-def _can_spread(job: Mapping[str, Any]) -> bool:
-    return any(spread(expr) != expr for expr in job["schedule"])
+@lru_cache(maxsize=4096)
+def _can_spread(*schedule: str) -> bool:
+    return any(spread(expr) != expr for expr in schedule)

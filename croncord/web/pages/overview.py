@@ -8,6 +8,11 @@ from aiohttp import web
 
 from croncord.domain.health import voters_in
 from croncord.domain.job_result import TROUBLES
+from croncord.domain.lifecycle import RunState
+from croncord.domain.preview import iso_utc
+from croncord.domain.run import Run
+from croncord.pacing import checkpoint, paced
+from croncord.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.job_troubles import FOR
 from croncord.web import auth
@@ -40,25 +45,24 @@ class Overview:
         caller = auth.caller(request)
         services = self._frame.services
         now = services.clock.now()
-        running = await services.runs.list(caller, state="running", limit=_LIMIT)
-        pending = await services.runs.list(caller, state="pending", limit=_LIMIT, stale=True)
-        failures: list[dict[str, Any]] = []
-        for state in TROUBLES:
-            page = await services.runs.list(
-                caller, state=state, since=now - FOR, limit=_LIMIT, stale=True
-            )
-            failures += page["items"]
+        running = await services.runs.list(caller, state="running", limit=_RUNNING)
+        active = services.runs.active_counts(caller)
+        failures: list[Run] = []
+        async for state in paced(TROUBLES):
+            where = RunFilter(state=state, since=now - FOR)
+            failures += services.runs.rows(services.replica.state, caller, where, limit=_LIMIT)
         jobs_total = (await services.jobs.list(caller, limit=1, stale=True))["total"]
-        coming = services.timeline.coming(caller)
+        coming = await services.timeline.coming(caller)
         soonest = [*coming["seldom"], *(job for pace in coming["often"] for job in pace["jobs"])]
         newest = await services.jobs.list(caller, sort="-last_run", limit=_LOOKED_AT, stale=True)
         latest = [job for job in newest["items"] if _has_run(job)][:_LATEST]
         failed = by_job(failures)
-        shown = [run["job_id"] for run in running["items"][:_RUNNING]]
+        shown = [run["job_id"] for run in running["items"]]
         shown += [job["id"] for job in latest]
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
+        await checkpoint()
         cluster = await services.cluster.show(caller, stale=True)
-        unwell = services.cluster.troubles.ids(caller)
+        unwell = await services.cluster.troubles.ids(caller)
         voters = voters_in(cluster)
         answering = sum(1 for node in voters if node["state"] != "down")
         zone = self._frame.choices(request).zone
@@ -69,19 +73,18 @@ class Overview:
             "hours": hour_marks([at for at, _ in steps], zone),
             "step_minutes": past["step_minutes"],
             "now_at": now_at(past, now),
-            "is_partial": past["is_partial"],
             "cluster": cluster,
             "fullest": fullest_disk(cluster["nodes"]),
             "quorum": Quorum(len(voters) or 1, answering),
             "running": running["items"],
-            "running_shown": _RUNNING,
+            "running_total": active[RunState.RUNNING],
             "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
-            "pending": pending["items"],
+            "queued": active[RunState.PENDING],
             "approvals": [
                 (run, services.approvals.may_approve(caller, run["id"]))
                 for run in services.approvals.waiting(caller)
             ],
-            "troubles": attention(services, caller, failed),
+            "troubles": await attention(services, caller, failed),
             "troubled_jobs": len(unwell),
             "failed_runs": sum(it["count"] for it in failed.values()),
             "recovered": [it for job_id, it in failed.items() if job_id not in unwell],
@@ -152,15 +155,13 @@ def now_at(past: Mapping[str, Any], now: datetime) -> float:
     return round((now - since).total_seconds() / 60 / float(past["step_minutes"]) * 10, 2)
 
 
-def by_job(failures: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+def by_job(failures: list[Run]) -> dict[str, dict[str, Any]]:
     """Group failures by job id: the newest run of each and how many there were, newest first."""
     groups: dict[str, dict[str, Any]] = {}
-    for run in sorted(
-        failures, key=lambda run: (run["nominal_time"], run["decided_at"]), reverse=True
-    ):
-        group = groups.setdefault(run["job_id"], {"run": run, "count": 0, "since": ""})
+    for run in sorted(failures, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
+        group = groups.setdefault(run.job_id, {"run": run, "count": 0, "since": ""})
         group["count"] += 1
-        group["since"] = run["nominal_time"]
+        group["since"] = iso_utc(run.nominal_time)
     return groups
 
 

@@ -56,9 +56,9 @@ def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_on
             assert found - {None} == {by_looking(state, later)} - {None}
 
 
-def test_jobs_come_in_the_order_of_their_next_run(cluster):
+async def test_jobs_come_in_the_order_of_their_next_run(cluster):
     state = cluster.state
-    found = [(at, job.id) for at, job in OpenTicks().in_order(state)]
+    found = [(at, job.id) async for at, job in OpenTicks().in_order(state, None)]
     wanted = [(at, job.id) for job in state.jobs.values() if (at := by_looking(state, job))]
     assert [at for at, _ in found] == sorted(at for at, _ in wanted)
     assert set(found) == set(wanted)

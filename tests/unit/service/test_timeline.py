@@ -77,7 +77,7 @@ async def test_what_comes_next_is_told_by_name_or_by_its_pace(office):
     await office.job("nightly", schedule="0 3 * * *", timezone="Europe/Berlin")
     await office.job("paused", schedule="0 3 * * *", paused=True)
     await office.job("hand", schedule="@manual")
-    coming = office.services.timeline.coming(VIEWER)
+    coming = await office.services.timeline.coming(VIEWER)
     assert [(job["name"], job["timezone"]) for job in coming["seldom"]] == [
         ("nightly", "Europe/Berlin")
     ]
@@ -91,13 +91,13 @@ async def test_what_starts_often_and_not_soon_is_told_by_name_while_there_is_roo
     tomorrow = office.clock.now() + timedelta(days=1)
     await office.job("now", schedule="* * * * *")
     await office.job("from tomorrow", schedule="* * * * *", start_at=tomorrow.isoformat())
-    coming = office.services.timeline.coming(VIEWER)
+    coming = await office.services.timeline.coming(VIEWER)
     ((job,), (pace,)) = (coming["seldom"], coming["often"])
     assert (job["name"], at(job["at"]) >= tomorrow) == ("from tomorrow", True)
     assert [job["name"] for job in pace["jobs"]] == ["now"]
     for number in range(8):
         await office.job(f"seldom-{number}", schedule="0 3 1 1 *")
-    coming = office.services.timeline.coming(VIEWER)
+    coming = await office.services.timeline.coming(VIEWER)
     assert {job["name"][:6] for job in coming["seldom"]} == {"seldom"}
 
 

@@ -181,7 +181,9 @@ async def test_the_overview_does_not_name_the_steps_of_other_teams(office):
     await workflow(office)
     await finish_workflow(office, failing="orders")
     grants = (Grant(role="operator", tags=("mine",)),)
-    (shown,) = attention(office.services, Caller("user:bob", "operator", "", grants=grants), {})
+    (shown,) = await attention(
+        office.services, Caller("user:bob", "operator", "", grants=grants), {}
+    )
     assert shown.workflow.name in ("orders", "users")
     assert shown.workflow.blocked == "join"
 
