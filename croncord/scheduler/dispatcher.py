@@ -18,6 +18,7 @@ from croncord.domain.level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports
 from croncord.scheduler.early_claims import early_claims
+from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.clock_commands import RescheduleJobs
@@ -77,7 +78,7 @@ class Dispatcher:
         self._set_back_at: datetime | None = None
         self._postponed: frozenset[str] = frozenset()
         self._postponed_until = 0.0
-        self._without_node_since: Mapping[str, datetime] = {}
+        self._node_waits = NodeWaits()
         self._commit_seconds = deque([0.0], maxlen=3)
         """How long the last commits took."""
 
@@ -118,7 +119,7 @@ class Dispatcher:
     async def _decide(self, status: ReplicaStatus) -> float:
         """Propose everything that can be decided now; returns seconds until the next look."""
         if self._term != status.term:
-            self._without_node_since = {}
+            self._node_waits = NodeWaits()
             self._elected_at = self._clock.monotonic()
             self._elected_boottime = self._clock.machine.boottime()
             await self._replica.barrier()
@@ -133,7 +134,7 @@ class Dispatcher:
             self._postponed = frozenset()
         facts = self._facts(status)
         decided = plan(state, facts, self._limits)
-        self._without_node_since = decided.without_node_since
+        self._node_waits = decided.node_waits
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
             self._looked_into, self._set_back_at = occasion, None
         self._postpone(decided.failures)
@@ -222,7 +223,7 @@ class Dispatcher:
             set_back_at=self._set_back_at,
             knows_time=self._clock.is_settled,
             postponed=self._postponed,
-            without_node_since=self._without_node_since,
+            node_waits=self._node_waits,
         )
 
     def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:

@@ -49,14 +49,17 @@ class Departures:
         self._left: Counter[tuple[str, str]] = Counter()
         """By job and workflow run, the runs that this plan ends as `node_left`."""
 
+    def queued_runs(self) -> Iterator[Run]:
+        """Yield the queued runs that `end_of` may end."""
+        for name, runs in self._state.queued_by_target().items():
+            if self._has_left(name):
+                yield from runs.values()
+
     def end_of(self, run: Run, *, is_too_late: bool) -> tuple[RunState, Reason] | None:
         """Return how a pending run ends now, or None if it is handled like any other."""
-        if not run.target or run.is_later:
+        if not run.target or run.is_later or not self._has_left(run.target):
             return None
-        node = self._state.nodes.get(run.target)
-        is_gone = node is None and run.target in self._deregistered
-        if not is_gone and not (node is not None and self._placer.is_leaving(node)):
-            return None
+        is_gone = run.target not in self._state.nodes
         if not run.attempts and not run.rerun_of:
             if run.shard_count > 1:
                 return self._end_of_share(run)
@@ -64,6 +67,10 @@ class Departures:
             if is_join_or_boot and (is_gone or is_too_late):
                 return RunState.SKIPPED, Reason.NODE_LEFT
         return (RunState.MISSED, Reason.NODE_DOWN) if is_gone else None
+
+    def _has_left(self, name: str) -> bool:
+        node = self._state.nodes.get(name)
+        return name in self._deregistered if node is None else self._placer.is_leaving(node)
 
     def _end_of_share(self, run: Run) -> tuple[RunState, Reason]:
         """End one node's run of an every-node job. It is missed if all other nodes left too."""

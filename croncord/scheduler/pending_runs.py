@@ -1,7 +1,6 @@
 """Runs that wait for their turn or a node, and runs in the hands of silent nodes. Pure."""
 
 from datetime import datetime, timedelta
-from typing import NamedTuple
 
 from croncord.domain import start_window
 from croncord.domain.gates import gates_of, queues
@@ -15,8 +14,10 @@ from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
+from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
+from croncord.scheduler.queue_scan import QueueScan
 from croncord.state.clock_commands import BeginLaterRuns
 from croncord.state.commands import (
     AnyCommand,
@@ -26,7 +27,8 @@ from croncord.state.commands import (
     Conclusion,
     RequestKill,
 )
-from croncord.state.overlapping import overlapping_runs, running_beside
+from croncord.state.overlapping import overlapping_active_runs, overlapping_runs, running_beside
+from croncord.state.run_queues import WITHOUT_NODE, Grouping, is_in_scope
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import was_given_to_worker
 
@@ -51,26 +53,9 @@ class BackfillTurns:
     def _of(self, run: Run) -> set[str]:
         key = (run.job_id, run.backfill)
         if key not in self._in_hand:
-            self._in_hand[key] = {
-                other.id
-                for other in self._state.runs_of_job(run.job_id)
-                if other.backfill == run.backfill and other.is_active
-            }
+            active = self._state.active_runs(run.job_id)
+            self._in_hand[key] = {other.id for other in active if other.backfill == run.backfill}
         return self._in_hand[key]
-
-
-_WITHOUT_NODE = frozenset(
-    {Reason.NO_TARGET, Reason.LIMIT_UNSUPPORTED, Reason.NODE_DOWN, Reason.NO_CAPACITY}
-)
-"""Why a tick that was to start at once got no node yet."""
-
-
-class _Beside(NamedTuple):
-    """Runs of a job that its overlap policy does not let run side by side."""
-
-    active: list[Run]
-    newest_queued: str
-    """The run that replaces the other queued ones under `overlap = "replace"`."""
 
 
 def _newest_queued(runs: list[Run]) -> str:
@@ -102,14 +87,26 @@ class Waiting:
         self._silent = silent
         self._lateness = Lateness(now=facts.now, after=timedelta(seconds=limits.late_after_seconds))
         self._started: set[str] = set()
-        self._besides: dict[str, dict[tuple[int, str], _Beside]] = {}
+        self._dequeued: dict[tuple[str, str], list[Run]] = {}
+        """The queued runs that this plan assigns, by job id and target; all under the empty target."""
+        self._newest: dict[tuple[str, int, str], str] = {}
+        """The run that replaces the other queued ones, by job id, version and scope."""
         self._concluded: set[str] = set()
         self._kills: list[RequestKill] = []
         self._assignments: list[Assignment] = []
         self._conclusions: list[Conclusion] = []
         self._begun: list[str] = []
         self.wake_at: datetime | None = None
-        self.without_node_since: dict[str, datetime] = {}
+        self._horizon = timedelta(seconds=limits.horizon_seconds)
+        grouping = Grouping(placer.reserved_tags, self._lateness.after)
+        state.queues.refresh(state, facts.now + self._horizon, grouping)
+        self._waits = NodeWaitClock(state, facts.node_waits, facts.now)
+        self._scan = QueueScan(state, self._waits, facts.now)
+
+    @property
+    def node_waits(self) -> NodeWaits:
+        """For the next plan."""
+        return self._waits.result()
 
     def commands(self) -> list[AnyCommand]:
         """Return what to propose, and note when to look again."""
@@ -120,11 +117,8 @@ class Waiting:
                 self._give_up_unclaimed(name)
                 if name in self._facts.pressed:
                     self._relieve(name)
-        for run in self._state.queued_runs():
-            self._start(run)
-        for run in self._state.open_runs.values():
-            if run.awaits_approval:
-                self._wait_for_approval(run)
+        self._start_queued()
+        self._expire_approvals()
         found: list[AnyCommand] = [*self._kills]
         at, term = self._facts.now, self._facts.term
         by = self._facts.by
@@ -163,9 +157,8 @@ class Waiting:
 
     def _relieve(self, name: str) -> None:
         """Take from a node that is under pressure what it has not claimed."""
-        for run in self._state.runs_of_node(name):
-            if run.state is RunState.PENDING:
-                self._give_anew(run)
+        for run in self._state.unclaimed_runs(name):
+            self._give_anew(run)
 
     def _give_anew(self, run: Run) -> None:
         if run.id not in self._concluded and run.id not in self._started:
@@ -173,12 +166,12 @@ class Waiting:
 
     def _give_up_unclaimed(self, name: str) -> None:
         """End what a node that answers did not claim in its window, as it may not start any more."""
-        for run in self._state.runs_of_node(name):
-            if run.state is RunState.PENDING and self._is_too_late(run):
+        for run in self._state.unclaimed_runs(name):
+            if self._is_too_late(run):
                 self._conclude(
                     run, RunState.MISSED, Reason.LATE, f"node {name} did not accept the run in time"
                 )
-            elif run.state is RunState.PENDING:
+            else:
                 self._skip_beside(run)
                 if was_given_to_worker(run, self._state.nodes[name]):
                     self._give_anew(run)
@@ -190,32 +183,42 @@ class Waiting:
         if other and job is not None and self._is_skipped(run, job):
             self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, f"run {other} was still active")
 
-    def _wait_for_approval(self, run: Run) -> None:
-        """End what nobody approved in time."""
-        assert run.approval is not None, "it awaits one"
-        if run.approval.until <= self._facts.now:
+    def _start_queued(self) -> None:
+        for run in self._scan.runs(also=self._departures.queued_runs()):
+            self._start(run)
+        for due_at, run_id in self._state.queues.not_due:
+            if run_id not in self._concluded:
+                self._wake(due_at - self._horizon)
+                break
+
+    def _expire_approvals(self) -> None:
+        """End the runs that were not approved in time."""
+        expired: list[Run] = []
+        for until, run_id in self._state.approval_deadlines():
+            if until > self._facts.now:
+                self._wake(until)
+                break
+            expired.append(self._state.open_runs[run_id])
+        for run in sorted(expired, key=lambda run: (run.decided_at, run.shard_index)):
             self._conclude(run, RunState.SKIPPED, Reason.EXPIRED)
-        else:
-            self.wake_at = min(filter(None, (self.wake_at, run.approval.until)))
+
+    def _wake(self, at: datetime) -> None:
+        self.wake_at = min(at, self.wake_at or at)
 
     def _is_too_late(self, run: Run) -> bool:
         job = self._state.job_version(run.job_id, run.job_version)
         return job is not None and start_window.has_passed(run, job.spec.misfire, self._facts.now)
 
     def _start(self, run: Run) -> None:
-        if self._ends_with_its_worker(run):
-            return
-        starts_at = run.due_at - timedelta(seconds=self._limits.horizon_seconds)
-        if starts_at > self._facts.now:
-            self.wake_at = min(filter(None, (self.wake_at, starts_at)))
-            return
-        if run.is_later:
-            self._begin(run)
+        if self._ends_with_its_worker(run) or run.due_at - self._horizon > self._facts.now:
             return
         job = self._state.job_version(run.job_id, run.job_version)
-        if job is None or (
-            self._may_start(run, job) and self._gets_locks(run) and self._is_allowed_now(run)
-        ):
+        if run.is_later:
+            self._begin(run)
+        elif job is not None and not self._may_start(run, job):
+            if run.id not in self._concluded:
+                self._scan.waits_for_turn(run)
+        elif job is None or (self._gets_locks(run) and self._is_allowed_now(run)):
             self._place(run)
 
     def _begin(self, run: Run) -> None:
@@ -233,6 +236,7 @@ class Waiting:
         if not self._locks.blocker(run.id, run.locks):
             return True
         self._locks.wait(run.id, run.locks)
+        self._scan.waits_for_locks(run)
         return False
 
     def _is_allowed_now(self, run: Run) -> bool:
@@ -260,25 +264,21 @@ class Waiting:
             return self._backfills.has_turn(run)
         if job.spec.overlap == "allow":
             return True
-        beside = self._beside(run, job)
+        active = self._active_beside(run, job)
         if job.spec.overlap == "replace" and overlap != "always_queue":
-            self._replace(run, beside)
-        elif beside.active and self._is_skipped(run, job):
-            detail = f"run {beside.active[0].id} was still active"
+            self._replace(run, job, active)
+        elif active and self._is_skipped(run, job):
+            detail = f"run {active[0].id} was still active"
             self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, detail)
-        return not beside.active and run.id not in self._concluded
+        return not active and run.id not in self._concluded
 
-    def _beside(self, run: Run, job: Job) -> _Beside:
-        """Return what a waiting run may have to wait for; worked out once, as thousands may wait."""
-        known = self._besides.setdefault(job.id, {})
-        key = (job.version, overlap_scope(job.spec.target, run.target))
-        if key not in known:
-            runs = [run, *overlapping_runs(self._state, job, run.id, run.target)]
-            known[key] = _Beside(
-                active=[it for it in runs if it.is_active or it.id in self._started],
-                newest_queued=_newest_queued(runs) if job.spec.overlap == "replace" else "",
-            )
-        return known[key]
+    def _active_beside(self, run: Run, job: Job) -> list[Run]:
+        """Return the runs that a queued run has to wait for, with those that this plan starts."""
+        scope = overlap_scope(job.spec.target, run.target)
+        started = (
+            it for it in self._dequeued.get((job.id, scope), ()) if is_in_scope(it, job, scope)
+        )
+        return [*overlapping_active_runs(self._state, job, run.id, run.target), *started]
 
     def _is_skipped(self, run: Run, job: Job) -> bool:
         """Whether it is skipped rather than wait for the job's active run."""
@@ -286,12 +286,16 @@ class Waiting:
             return False
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
-    def _replace(self, run: Run, beside: _Beside) -> None:
+    def _replace(self, run: Run, job: Job, active: list[Run]) -> None:
         """End what an earlier tick started; of those that wait only the newest goes on."""
-        if beside.newest_queued != run.id:
+        key = (job.id, job.version, overlap_scope(job.spec.target, run.target))
+        if key not in self._newest:
+            others = overlapping_runs(self._state, job, run.id, run.target)
+            self._newest[key] = _newest_queued([run, *others])
+        if self._newest[key] != run.id:
             self._conclude(run, RunState.SKIPPED, Reason.REPLACED)
             return
-        for other in beside.active:
+        for other in active:
             if other.is_active and other.kill is None and gates_of(other).overlap != "always_queue":
                 self._kills.append(
                     RequestKill(
@@ -307,7 +311,7 @@ class Waiting:
         if job is None:
             self._conclude(run, RunState.MISSED, Reason.DELETED)
             return
-        if run.reason in _WITHOUT_NODE and self._is_too_late(run):
+        if run.reason in WITHOUT_NODE and self._is_too_late(run):
             # Nobody was there to say so when its window ended; a node that came since is too late.
             self._miss(run, job, run.reason)
             return
@@ -315,7 +319,9 @@ class Waiting:
         placed = self._placer.place(job, run.id, target=run.target, avoid=avoid)
         if isinstance(placed, Placed):
             self._started.add(run.id)
-            self._besides.pop(run.job_id, None)
+            for target in {"", run.target} if run.node is None else ():
+                self._dequeued.setdefault((run.job_id, target), []).append(run)
+            self._scan.started(run)
             self._locks.grant(run.id, run.locks)
             self._backfills.start(run)
             self._assignments.append(
@@ -326,7 +332,9 @@ class Waiting:
                     replicas=placed.replicas,
                 )
             )
-        elif run.trigger is not Trigger.BACKFILL:
+            return
+        self._scan.found_no_node(run)
+        if run.trigger is not Trigger.BACKFILL:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
                 self._miss(run, job, placed)
@@ -337,11 +345,7 @@ class Waiting:
 
     def _needs_node_since(self, run: Run) -> datetime:
         """Return the start of the misfire window, which leaves out the time spent in a queue."""
-        if not (queues(run) or run.locks):
-            return run.due_at
-        since = self._facts.without_node_since.get(run.id, self._facts.now)
-        self.without_node_since[run.id] = since
-        return since
+        return self._waits.of_run(run) if queues(run) or run.locks else run.due_at
 
     def _conclude(self, run: Run, state: RunState, reason: Reason, detail: str = "") -> None:
         conclusion = Conclusion(

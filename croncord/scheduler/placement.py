@@ -66,7 +66,9 @@ class Placer:
         self._loads = {node.name: state.load_of(node.name) for node in self._up}
         self._matching: dict[tuple[object, ...], dict[str, Node]] = {}
         """The eligible nodes, by a target's names and labels and a job's relevant tags."""
-        self._reserved_tags = {tag for node in state.nodes.values() for tag in node.only_for}
+        self.reserved_tags = frozenset(
+            tag for node in state.nodes.values() for tag in node.only_for
+        )
         self._silent = silent
         self._given: dict[str, list[str]] = {}
         """Per job, the nodes that this plan gave its runs to."""
@@ -78,7 +80,7 @@ class Placer:
     def matching(self, job: Job) -> Mapping[str, Node]:
         """Return the nodes that are eligible for the job, up or not, in name order."""
         target, nodes = job.spec.target, self._state.nodes
-        tags = frozenset(self._reserved_tags.intersection(tags_of(self._state, job)))
+        tags = self.reserved_tags.intersection(tags_of(self._state, job))
         key = (target.nodes, tags, *target.labels.items())
         if key not in self._matching:
             found = (name for name in sorted(nodes) if matches(target, nodes[name]))
@@ -160,7 +162,7 @@ class Placer:
 
     def _spread(self, job: Job) -> dict[str, int]:
         given = self._given.get(job.id, [])
-        runs = [run for run in self._state.runs_of_job(job.id) if run.node is not None]
+        runs = self._state.active_runs(job.id)
         in_hand = Counter([*(run.node for run in runs if run.node), *given])
         past = [*self._state.recent.get(job.id, ()), *sorted(runs, key=lambda run: run.id)]
         return spread_loads(in_hand, [*(run.node for run in past if run.node), *given])

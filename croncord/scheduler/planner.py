@@ -15,6 +15,7 @@ from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
+from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.pending_runs import Waiting
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
@@ -49,7 +50,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     wake_at: datetime
     failures: dict[str, str] = {}
     """Why a job's ticks cannot be computed, by job id."""
-    without_node_since: dict[str, datetime] = {}
+    node_waits: NodeWaits = NodeWaits()
     """For the next plan; see `PlannerInput`."""
 
 
@@ -94,7 +95,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         commands=tuple(commands),
         wake_at=wake_at,
         failures=failures,
-        without_node_since=waiting.without_node_since,
+        node_waits=waiting.node_waits,
     )
 
 
@@ -120,7 +121,7 @@ def assign_along(
     if job is None or state.run(asked.run_id) is not None or asked.run_at is not None:
         return ()
     spec = job.spec
-    has_company = spec.overlap != "allow" and state.runs_of_job(job.id)
+    has_company = spec.overlap != "allow" and state.count_runs(job.id)
     is_for_each_node = spec.target.every_node and not asked.node
     if has_company or is_for_each_node or spec.locks or spec.approver != "none":
         return ()

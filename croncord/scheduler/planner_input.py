@@ -5,6 +5,7 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.scheduler.node_waits import NodeWaits
 from croncord.vitals import RunningScripts
 
 
@@ -59,8 +60,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """False while it is not known whether the clock was set right or wrong: no tick is decided."""
     postponed: frozenset[str] = frozenset()
     """Ids of jobs whose ticks could not be decided a moment ago; they must not hold up the others."""
-    without_node_since: Mapping[str, datetime] = {}
-    """From the last plan: since when each run whose turn has come has found no node."""
+    node_waits: NodeWaits = NodeWaits()
+    """From the last plan: since when the runs whose turn has come have found no node."""
 
     @property
     def by(self) -> str:

@@ -12,7 +12,7 @@ from croncord.domain.outcome import event_order
 from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
-from croncord.state.overlapping import overlapping_runs
+from croncord.state.overlapping import active_in_backfill, overlapping_active_runs
 from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 from croncord.vitals import NodeReport
@@ -76,11 +76,10 @@ def _lock(state: ClusterState, run: Run) -> Step | None:
 def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     """Tell whose end it waits for: that of its backfill's others, or of an earlier run."""
     if run.trigger is Trigger.BACKFILL:
-        runs = [other for other in state.runs_of_job(run.job_id) if other.id != run.id]
-        in_hand = sum(other.backfill == run.backfill and other.is_active for other in runs)
-        if in_hand < run.max_parallel:
+        active = len(active_in_backfill(state, run))
+        if active < run.max_parallel:
             return None
-        of = f"{in_hand} of {run.max_parallel} allowed runs"
+        of = f"{active} of {run.max_parallel} allowed runs"
         return _told(
             run,
             f"is waiting: backfill {run.backfill} already has {of} in progress",
@@ -88,7 +87,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         )
     if job.spec.overlap == "allow":
         return None
-    ahead = [other for other in overlapping_runs(state, job, run.id, run.target) if other.is_active]
+    ahead = overlapping_active_runs(state, job, run.id, run.target)
     if not ahead:
         return None
     first = min(ahead, key=event_order)
@@ -119,7 +118,9 @@ def no_node(
 
 
 def _candidates(state: ClusterState, run: Run) -> list[Node]:
-    return [node for node in state.nodes.values() if run.target in ("", node.name)]
+    if run.target:
+        return [node] if (node := state.nodes.get(run.target)) else []
+    return list(state.nodes.values())
 
 
 def _eligible(state: ClusterState, run: Run, job: Job) -> list[Node]:

@@ -32,7 +32,7 @@ from croncord.state.endings import (
     skip_pending,
 )
 from croncord.state.inheritance import as_first_step
-from croncord.state.overlapping import blocking_run
+from croncord.state.overlapping import active_in_backfill, blocking_run
 from croncord.state.reconnecting import as_reconnected
 from croncord.state.reservations import is_accepted
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -221,9 +221,7 @@ def _has_turn(state: ClusterState, run: Run) -> bool:
     if not run.backfill:
         job = state.job_version(run.job_id, run.job_version)
         return job is None or not blocking_run(state, job, run.id, run.target)
-    others = (other for other in state.runs_of_job(run.job_id) if other.id != run.id)
-    in_hand = sum(other.backfill == run.backfill and other.is_active for other in others)
-    return in_hand < run.max_parallel
+    return len(active_in_backfill(state, run)) < run.max_parallel
 
 
 def claim_runs(state: ClusterState, command: ClaimRuns) -> Outcome:

@@ -6,10 +6,8 @@ together and knows no command; what commands mean is in `jobs_apply`, `runs_appl
 """
 
 import hashlib
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from datetime import datetime
-from operator import attrgetter
-from types import MappingProxyType
 from typing import Any, TypeVar
 
 import msgspec
@@ -18,13 +16,12 @@ from sortedcontainers import SortedDict, SortedList
 from croncord.domain.audit import AuditEntry
 from croncord.domain.audit_chain import ChainHead
 from croncord.domain.credentials import Account, JobAddress, Link, Secret, Token, User
-from croncord.domain.locks import has_room, name_and_places
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.run import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.job_versions import JobVersions, needed_versions
+from croncord.state.open_runs import OpenRuns
 from croncord.state.packed_table import Store, in_memory
-from croncord.state.recent_runs import RecentRuns
 from croncord.state.table import BaseTable, Table
 from croncord.state.tag_index import TagIndex
 
@@ -32,7 +29,6 @@ LOST_KEPT = 1000
 KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
 DELETED_OF_NAME = 10
-_QUEUE_ORDER = attrgetter("nominal_time", "decided_at", "id")
 
 T = TypeVar("T", str, tuple[datetime, str])
 
@@ -62,7 +58,7 @@ def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Out
     return Outcome(refusal=Refusal(code, message, field), old_message=before)
 
 
-class ClusterState(RecentRuns):
+class ClusterState(OpenRuns):
     """The agreed tables. Changed only by `apply`; everybody else reads."""
 
     def __init__(self, store: Store = in_memory) -> None:  # noqa: PLR0915 - one line for each table and index
@@ -119,14 +115,6 @@ class ClusterState(RecentRuns):
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
         self.tagged = TagIndex()
-        self._by_job: dict[tuple[str, str], dict[str, Run]] = {}
-        self._by_node: dict[str, dict[str, Run]] = {}
-        self._by_flow: dict[str, dict[str, Run]] = {}
-        self._queued: dict[str, Run] = {}
-        self.deferred: dict[str, dict[str, Run]] = {}
-        """The queued runs that are deferred, by job id."""
-        self._held: dict[str, dict[str, int]] = {}
-        """Lock names to the runs that hold them, with the places these name."""
 
     def digest(self) -> str:
         """Hash of everything agreed: equal on nodes that applied the same commands.
@@ -174,52 +162,9 @@ class ClusterState(RecentRuns):
         jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))
         return [job for job in jobs if with_suspended or name not in job.rights.suspended]
 
-    def lock_blocker(
-        self,
-        run_id: str,
-        locks: Sequence[str],
-        granted: Mapping[str, Mapping[str, int]] = MappingProxyType({}),
-    ) -> str:
-        """Return what keeps a run from holding its locks, as a sentence; empty if nothing does.
-
-        `granted` are holders that are not in the state yet.
-        """
-        for name, places in map(name_and_places, locks):
-            holders = {**self._held.get(name, {}), **granted.get(name, {})}
-            holders.pop(run_id, None)
-            if not has_room(places, holders):
-                return f"the lock {name} is held by run {min(holders)}"
-        return ""
-
     def job_version(self, job_id: str, version: int) -> Job | None:
         """Return a definition as it was, while it is kept."""
-        return self.versions.find(job_id, version, is_active=(job_id, "") in self._by_job)
-
-    def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
-        """Open runs of a job; with a target only those that are for that node.
-
-        Their order differs on a node that restored a snapshot: see `in_order`.
-        """
-        return list(self._by_job.get((job_id, target), {}).values())
-
-    def in_order(self, runs: Iterable[Run]) -> list[Run]:
-        """Return runs in an order that is the same on all nodes.
-
-        From feature level 4 on, the order in which runs end decides which of them an alert names.
-        """
-        return sorted(runs, key=_QUEUE_ORDER) if self.level >= 4 else list(runs)
-
-    def runs_of_flow(self, flow_id: str) -> Collection[Run]:
-        """Active runs of a workflow run."""
-        return self._by_flow.get(flow_id, {}).values()
-
-    def runs_of_node(self, name: str) -> list[Run]:
-        """Open runs that are assigned to a node."""
-        return list(self._by_node.get(name, {}).values())
-
-    def load_of(self, name: str, *, without: str = "") -> int:
-        """How many runs a node has in hand, but for the one with that id."""
-        return len(runs := self._by_node.get(name, {})) - (without in runs)
+        return self.versions.find(job_id, version, is_active=job_id in self.jobs_with_runs())
 
     def has_room(self, name: str, run_id: str) -> bool:
         """Whether a node may have the run besides those that it, and its labels, have in hand."""
@@ -236,16 +181,9 @@ class ClusterState(RecentRuns):
 
     def _load_of_label(self, label: str, without: str) -> int:
         key, _, value = label.partition("=")
-        names = (node.name for node in self.nodes.values() if node.labels.get(key) == value)
+        busy = filter(None, map(self.nodes.get, self.nodes_with_runs()))
+        names = (node.name for node in busy if node.labels.get(key) == value)
         return sum(self.load_of(name, without=without) for name in names)
-
-    def nodes_with_runs(self) -> list[str]:
-        """Names that open runs are assigned to, members or not."""
-        return list(self._by_node)
-
-    def queued_runs(self) -> list[Run]:
-        """Pending runs without a node, oldest nominal time first, then in the order of creation."""
-        return sorted(self._queued.values(), key=_QUEUE_ORDER)
 
     def run(self, run_id: str) -> Run | None:
         """Return a run that is open, lost, or among the last of its job."""
@@ -263,7 +201,7 @@ class ClusterState(RecentRuns):
     def unclosed_outputs(self) -> Iterator[tuple[Run, int, tuple[str, ...]]]:
         """Yield the attempts that were lost without an agreed output: row, number, who keeps it."""
         rows = {**self.unclosed, **self.lost}
-        rows |= {run.id: run for run in self.open_runs.values() if run.attempts}
+        rows |= self._open.lacking_log.get("", {})
         for run in rows.values():
             yield from (
                 (run, attempt.number, attempt.replicas)
@@ -318,6 +256,8 @@ class ClusterState(RecentRuns):
             if old.name != job.name:
                 del self._names[old.name]
             self._unlink(old)
+            if (old.spec, old.rights) != (job.spec, job.rights):
+                self.queues.job_changed(job.id)
         self.jobs[job.id] = job
         self._names[job.name] = job.id
         self._link(job)
@@ -340,6 +280,7 @@ class ClusterState(RecentRuns):
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
         self._unlink(job)
+        self.queues.job_changed(job.id)
         self._forget_recent(job.id)
         self.watches.pop(job.id, None)
         self.prune_versions(job.id)
@@ -382,13 +323,13 @@ class ClusterState(RecentRuns):
 
     def prune_versions(self, job_id: str) -> None:
         """Drop versions that are neither recent nor needed by an open run."""
-        if (job_id, "") not in self._by_job:
+        if job_id not in self.jobs_with_runs():
             self.versions.release(job_id)
         if job_id not in self.jobs or self.versions.is_over_limit(job_id):
             self._retain_versions(job_id, self.versions.get(job_id, ()))
 
     def _retain_versions(self, job_id: str, versions: tuple[Job, ...]) -> None:
-        pinned = {run.job_version for run in self.runs_of_job(job_id)}
+        pinned = self._open.versions.get(job_id, {}).keys()
         needed = needed_versions(versions, pinned, job_exists=job_id in self.jobs)
         if not needed:
             self.versions.pop(job_id, None)
@@ -414,10 +355,7 @@ class ClusterState(RecentRuns):
             self._link(job)
         ticks = ((job.next_due, job.id) for job in self.jobs.values() if job.next_due is not None)
         self._due = SortedList(ticks)
-        self._by_job, self._by_node, self._queued, self._held = {}, {}, {}, {}
-        self._by_flow, self.deferred = {}, {}
-        for run in self.open_runs.values():
-            self._index(run)
+        self._index_open_runs()
         self._index_recent()
 
     def check(self) -> None:
@@ -431,12 +369,6 @@ class ClusterState(RecentRuns):
         fresh.rebuild_indexes()
         assert self._names == fresh._names, "job names are unique and indexed"
         assert self._after == fresh._after, "dependents are indexed"
-        assert self._by_job == fresh._by_job, "open runs are indexed by job"
-        assert self._by_node == fresh._by_node, "open runs are indexed by node"
-        assert self._by_flow == fresh._by_flow, "open runs are indexed by workflow run"
-        assert self._queued == fresh._queued, "waiting runs are indexed"
-        assert self.deferred == fresh.deferred, "deferred runs are indexed"
-        assert self._held == fresh._held, "held locks are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
         assert self.tagged.contents() == fresh.tagged.contents(), "tags are indexed"
@@ -444,10 +376,7 @@ class ClusterState(RecentRuns):
         assert self._last_due == fresh._last_due, "due times of last runs are indexed"
         assert self._last_state == fresh._last_state, "last states are indexed"
         assert self.last_states == fresh.last_states, "last states are counted"
-        for name, holders in self._held.items():
-            # What comes back from a silent node holds its locks beside those who got them meanwhile.
-            given = [run_id for run_id in holders if self.open_runs[run_id].reconnected is None]
-            assert len(given) <= min(holders.values()), f"{name} is held as often as it may be"
+        self._check_open_runs()
         assert self._due == fresh._due, "due times are indexed"
         assert all(run.is_open for run in self.open_runs.values()), "open runs are open"
         assert all(run.job_id in self.versions for run in self.open_runs.values()), "versions kept"
@@ -467,38 +396,6 @@ class ClusterState(RecentRuns):
             self._after[name].discard(job.id)
             if not self._after[name]:
                 del self._after[name]
-
-    def _index(self, run: Run) -> None:
-        self._by_flow.setdefault(run.flow_id, {})[run.id] = run
-        if run.waits_deferred:
-            self.deferred.setdefault(run.job_id, {})[run.id] = run
-        for target in {"", run.target}:
-            self._by_job.setdefault((run.job_id, target), {})[run.id] = run
-        if run.node is not None:
-            self._by_node.setdefault(run.node, {})[run.id] = run
-            for name, places in map(name_and_places, run.locks):
-                self._held.setdefault(name, {})[run.id] = places
-        elif run.is_queued:
-            self._queued[run.id] = run
-
-    def _unindex(self, run: Run | None) -> None:
-        if run is None:
-            return
-        self._queued.pop(run.id, None)
-        for name, _ in map(name_and_places, run.locks):
-            _drop(self._held, name, run.id)
-        for target in {"", run.target}:
-            _drop(self._by_job, (run.job_id, target), run.id)
-        _drop(self.deferred, run.job_id, run.id)
-        _drop(self._by_flow, run.flow_id, run.id)
-        _drop(self._by_node, run.node, run.id)
-
-
-def _drop(index: dict[Any, dict[str, Any]], key: object, run_id: str) -> None:
-    found = index.get(key, {})
-    found.pop(run_id, None)
-    if not found:
-        index.pop(key, None)
 
 
 def _onward(

@@ -7,6 +7,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, Node
 from croncord.domain.run import Run, run_id
 from croncord.domain.ticks import first_undecided
+from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply
@@ -74,7 +75,7 @@ class Cluster:
         self.passed_over: tuple[datetime, datetime] | None = None
         self.knows_time = True
         self.set_back_at: datetime | None = None
-        self.without_node_since: dict[str, datetime] = {}
+        self.node_waits = NodeWaits()
         self.scripts: dict[str, RunningScripts] | None = None
         """What the nodes report. None: each claimed run has been running since it was due."""
         self.limits = PlannerTimeouts()
@@ -102,7 +103,7 @@ class Cluster:
     def plan(self) -> Plan:
         """Ask the planner once."""
         decided = plan(self.state, self.facts(), self.limits)
-        self.without_node_since = decided.without_node_since
+        self.node_waits = decided.node_waits
         return decided
 
     def facts(self) -> PlannerInput:
@@ -122,7 +123,7 @@ class Cluster:
             passed_over=self.passed_over,
             knows_time=self.knows_time,
             set_back_at=self.set_back_at,
-            without_node_since=self.without_node_since,
+            node_waits=self.node_waits,
         )
 
     def running_scripts(self) -> dict[str, RunningScripts]:

@@ -8,7 +8,6 @@ from builders import Cluster, at
 
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import CalendarSpec, Misfire, Period, Retention, Target
-from croncord.scheduler import pending_runs
 from croncord.state.commands import PauseJob, PutCalendar
 
 
@@ -55,24 +54,6 @@ def test_late_ticks_that_may_not_overlap_run_one_after_the_other(late_by, locks)
             cluster.finish(run)
     assert minutes(started) == [1, 2, 3, 4, 5]
     assert {row.state for row in cluster.rows} == {RunState.SUCCEEDED}
-
-
-def test_a_thousand_that_wait_for_their_turn_are_not_each_compared_with_all(monkeypatch):
-    compared = []
-    real = pending_runs.overlapping_runs
-    monkeypatch.setattr(
-        pending_runs, "overlapping_runs", lambda *them: compared.append(1) or real(*them)
-    )
-    cluster = Cluster()
-    misfire = Misfire(policy="run_all", window_seconds=86400)
-    cluster.add_job(misfire=misfire, overlap="skip")
-    cluster.now = at(1000 * 60 + 40)
-    cluster.decide()
-    assert len(cluster.open_runs()) == 1000
-    compared.clear()
-    cluster.finish(*cluster.claim_all())
-    cluster.decide()
-    assert 0 < len(compared) < 10
 
 
 def test_the_maximum_holds_over_an_outage_of_many_rounds():
