@@ -191,6 +191,7 @@ class Daemon(BackgroundParts):
         await self._join_group()
         self._start_machines(self._keep_outputs())
         await self._open_doors()
+        self._replica.watch_event_loop()
         self.liveness.serving(self._services.cluster.in_a_line)
         self._in_background("introduction", self._introduce(), endless=False)
 

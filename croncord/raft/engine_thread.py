@@ -22,7 +22,8 @@ from croncord.raft.engine.proposals import Proposal, Sequel
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, LEADER, NO_OP
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.journal import LmdbJournal
-from croncord.raft.metrics import storage_figures
+from croncord.raft.loop_watch import LoopWatch
+from croncord.raft.metrics import stall_transfers, storage_figures
 from croncord.raft.patience import DiskPatience
 from croncord.raft.snapshotfile import SnapshotFiles
 from croncord.raft.wire.transport import WireTransport
@@ -115,6 +116,7 @@ class EngineThread:
         self._known = _Known("follower", None, 0, 0, 0.0, False, tuple(sorted(members)), (name,))
         self._engine: Engine | None = None
         self._began_at = 0.0
+        self.loop_watch = LoopWatch(self._call_on_loop)
 
     # -- life --------------------------------------------------------------------------------
 
@@ -211,6 +213,7 @@ class EngineThread:
             while not self._stopping:
                 while self._posted:
                     self._posted.popleft()(engine)
+                engine.loop_lag_seconds = self.loop_watch.lag_seconds(engine.now())
                 engine.doTick(_WAIT_SECONDS)
         except DuplicateMember:
             # The other process votes and acknowledges under this name, and this disk has no record of it.
@@ -231,8 +234,11 @@ class EngineThread:
 
     def _report(self, error: CronCordError) -> None:
         self._stopping = True
+        self._call_on_loop(lambda: self._fail(error))
+
+    def _call_on_loop(self, call: Callable[[], None]) -> None:
         if not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._fail, error)
+            self._loop.call_soon_threadsafe(call)
 
     def _close(self, engine: Engine) -> None:
         self._stopped.set()
@@ -276,9 +282,13 @@ class EngineThread:
         )
 
     def figures(self) -> Iterable[Family]:
-        """Return what is known of journal and snapshots; nothing before the start."""
+        """Return the metrics of the consensus layer; nothing before the start."""
         engine = self._engine
-        return () if engine is None else storage_figures(engine.log, self._snapshots)
+        if engine is None:
+            return ()
+        return *storage_figures(engine.log, self._snapshots), stall_transfers(
+            engine.stall_transfers
+        )
 
     # -- from the loop -----------------------------------------------------------------------
 

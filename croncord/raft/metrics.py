@@ -1,14 +1,23 @@
-"""What a node tells about its journal and its snapshots."""
+"""Metrics of the consensus layer."""
 
 from collections.abc import Iterator
 
-from croncord.metrics import Family, gauge
+from croncord.metrics import Family, counter, gauge
 from croncord.raft.entrylog import EntryLog
 from croncord.raft.snapshotfile import SnapshotFiles
 
 
+def stall_transfers(count: int) -> Family:
+    """Return the counter of leadership transfers that a stalled event loop caused."""
+    return counter(
+        "croncord_leader_stall_transfers_total",
+        "Number of times that this node gave up leadership because its event loop was stalled, since it started",
+        [({}, count)],
+    )
+
+
 def storage_figures(log: EntryLog, snapshots: SnapshotFiles) -> Iterator[Family]:
-    """Yield them; called on the loop's thread while the engine's thread writes."""
+    """Yield the metrics of journal and snapshots; called on the loop's thread while the engine's thread writes."""
     yield log.sync_seconds.family(
         "croncord_journal_sync_duration_seconds",
         "Time in seconds to sync Raft journal entries to disk",

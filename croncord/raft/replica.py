@@ -142,8 +142,12 @@ class RaftReplica:
         return self._engine.status(self._applier.applied_index)
 
     def figures(self) -> Iterable[Family]:
-        """Return what is known of journal and snapshots."""
+        """Return the metrics of the consensus layer."""
         return self._engine.figures()
+
+    def watch_event_loop(self) -> None:
+        """From now on, give up leadership when the event loop stalls. Call it when startup is over."""
+        self._engine.loop_watch.is_enabled = True
 
     def is_working(self, within_seconds: float) -> bool:
         """Whether the consensus thread lives and has gone round within the last seconds."""
@@ -349,7 +353,8 @@ class RaftReplica:
         try:
             for item in self._engine.handed():
                 if item.restored is not None:
-                    self._applier.restore(item.index, item.restored)
+                    with self._engine.loop_watch.paused():
+                        self._applier.restore(item.index, item.restored)
                     self._snapshot_index, self._snapshot_bytes = item.index, 0
                 else:
                     self._applier.apply(item.index, item.entry)

@@ -12,7 +12,7 @@ from croncord.raft.engine.reads import Reads
 from croncord.raft.engine.removal import Removal
 from croncord.raft.engine.rollback import Rollback
 from croncord.raft.engine.snapshots import Snapshots
-from croncord.raft.engine.votes import Votes
+from croncord.raft.engine.stalls import Stalls
 
 
 class Engine(
@@ -25,7 +25,7 @@ class Engine(
     Reads,
     Snapshots,
     Membership,
-    Votes,
+    Stalls,
 ):
     """Everything together: what a node runs."""
 

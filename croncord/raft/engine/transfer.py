@@ -4,6 +4,8 @@ Ongaro's thesis, section 3.10: the leader stops taking commands, waits until the
 everything, and asks it to start an election at once.
 """
 
+from collections import Counter
+
 from pysyncobj.node import Node
 
 from croncord.raft.engine.proposals import Proposals
@@ -19,24 +21,40 @@ class Transfer(Proposals):
         self._heir: Node | None = None
         self._asked_heir = False
         self._transfer_deadline = 0.0
+        self._declined: Counter[Node] = Counter()
+        """How often each follower did not take over since this node became leader."""
 
     def hand_leadership_over(self) -> bool:
         """Begin a transfer to the best follower; False when there is none or nothing to hand."""
         candidates = [node for node in self.peers if node in self.connected]
         if self.role != LEADER or not candidates:
             return False
-        self._heir = max(candidates, key=lambda node: (self.match_index.get(node, 0), node.id))
+        heir = max(candidates, key=self._rank)
+        if heir != self._heir:
+            self._heir = heir
+            self._transfer_deadline = self.now() + self.conf.raftMaxTimeout
         self._asked_heir = False
-        self._transfer_deadline = self.now() + self.conf.raftMaxTimeout
         self.accepts_commands = False
         return True
 
+    def _rank(self, node: Node) -> tuple[bool, int, int, str]:
+        responds = self.now() - self.last_response.get(node, 0.0) < self.conf.raftMinTimeout
+        return responds, -self._declined[node], self.match_index.get(node, 0), node.id
+
+    def end_transfer(self) -> None:
+        """Accept commands again."""
+        self._heir = None
+        self.accepts_commands = True
+
     def tick(self, timeout: float) -> None:
         """Ask the heir as soon as it has everything; resume when it does not take over."""
-        if self._heir is not None:
-            if self.role != LEADER or self.now() > self._transfer_deadline:
-                self._heir = None
-                self.accepts_commands = True
+        if self.role != LEADER:
+            self._declined.clear()
+            self.end_transfer()
+        elif self._heir is not None:
+            if self.now() > self._transfer_deadline:
+                self._declined[self._heir] += 1
+                self.end_transfer()
             elif not self._asked_heir and self._heir_is_ready(self._heir):
                 self._asked_heir = True
                 self.send(self._heir, {"type": "timeout_now", "term": self.term})

@@ -1,0 +1,89 @@
+"""A node whose event loop is stalled does not lead.
+
+The scheduler runs on the event loop, and heartbeats come from the consensus thread. Without these rules, a
+leader with a stalled loop would stay leader and schedule nothing. They need no new message, so they work
+with peers of every release. Times are multiples of the longest election timeout, 2 s by default.
+"""
+
+import logging
+from typing import Final
+
+from pysyncobj.node import Node
+
+from croncord.raft.engine.pysyncobj_base import LEADER, Message
+from croncord.raft.engine.transfer import Transfer
+from croncord.raft.engine.votes import Votes
+
+STALL_TIMEOUTS: Final = 1.5
+RETRY_TIMEOUTS: Final = 1.5
+"""Between two attempts. An attempt takes one timeout, during which the leader accepts no commands."""
+LEADERLESS_TIMEOUTS: Final = 5
+"""After this time a stalled node campaigns after all: it may be the only one with the newest entries."""
+DOUBLINGS_MAX: Final = 4
+CALM_SECONDS: Final = 600.0
+"""After this time without a stall, earlier transfers no longer delay the next one."""
+
+_log = logging.getLogger(__name__)
+
+
+class Stalls(Votes, Transfer):
+    """Transfers leadership away from a stalled node, and keeps the node from taking it back."""
+
+    def prepare(self) -> None:
+        """Start with a responsive loop."""
+        super().prepare()
+        self.loop_lag_seconds = 0.0
+        """How long the event loop has not responded; set by the owner of the engine."""
+        self.stall_transfers = 0
+        self._doublings = 0
+        """Each transfer doubles the stall that the next one needs, in case every leader stalls."""
+        self._stalled_at = self._retry_at = 0.0
+        self._leader_heard_at = self.now()
+        self._is_resigning = False
+
+    def _stall_seconds(self) -> float:
+        seconds: float = STALL_TIMEOUTS * self.conf.raftMaxTimeout
+        return seconds
+
+    def tick(self, timeout: float) -> None:
+        """As leader, transfer leadership while the loop is stalled."""
+        now = self.now()
+        if self.leader_is_heard():
+            self._leader_heard_at = now
+        if self.loop_lag_seconds >= self._stall_seconds():
+            self._stalled_at = now
+        elif now - self._stalled_at > CALM_SECONDS:
+            self._doublings = 0
+        if self.role != LEADER:
+            if self._is_resigning:
+                self._note_transfer()
+        elif self.loop_lag_seconds >= self._stall_seconds() * 2**self._doublings:
+            if now >= self._retry_at and self.hand_leadership_over():
+                self._is_resigning = True
+                self._retry_at = now + RETRY_TIMEOUTS * self.conf.raftMaxTimeout
+        elif self._is_resigning:
+            self._is_resigning = False
+            self.end_transfer()
+        super().tick(timeout)
+
+    def _note_transfer(self) -> None:
+        self._is_resigning = False
+        self.stall_transfers += 1
+        self._doublings = min(self._doublings + 1, DOUBLINGS_MAX)
+        _log.warning(
+            "this node gave up leadership because its event loop has not responded for %.1f s",
+            self.loop_lag_seconds,
+        )
+
+    def may_campaign(self) -> bool:
+        """Refuse while the loop is stalled, unless no other node gets elected."""
+        leaderless_seconds = self.now() - self._leader_heard_at
+        return super().may_campaign() and (
+            self.loop_lag_seconds < self._stall_seconds()
+            or leaderless_seconds > LEADERLESS_TIMEOUTS * self.conf.raftMaxTimeout
+        )
+
+    def _on_timeout_now(self, node: Node, message: Message) -> None:
+        """Decline leadership already at a shorter lag, so that nodes that stall together keep their leader."""
+        if self.loop_lag_seconds < self.conf.raftMinTimeout:
+            super()._on_timeout_now(node, message)
