@@ -8,6 +8,7 @@ from itertools import islice, takewhile
 from typing import Literal
 
 from croncord import __version__
+from croncord.domain.delay_alert import WINDOW_MINUTES
 from croncord.domain.fields import write_fields
 from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
 from croncord.domain.lifecycle import RunState, Trigger
@@ -115,6 +116,26 @@ class WantedLogLevel(Value, frozen=True, kw_only=True):
     """For how long; without it until it is changed back."""
 
 
+class ClusterDelay(View, frozen=True, kw_only=True):
+    """How often the cluster itself has recently delayed or skipped scheduled runs."""
+
+    minutes: int
+    """In how many of the last `window_minutes` that happened."""
+    window_minutes: int
+    alerted_at: Time | None
+    """When the alert was raised; null without an open alert."""
+
+
+def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
+    """Return the cluster's recent delays."""
+    delays = state.cluster_delays
+    return ClusterDelay(
+        minutes=len(delays.recent(now)),
+        window_minutes=WINDOW_MINUTES,
+        alerted_at=iso(delays.alerted_at) if delays.alerted_at else None,
+    )
+
+
 class ClusterFacts(View, frozen=True, kw_only=True):
     """What the asked node sees of the cluster."""
 
@@ -142,6 +163,7 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     """Those of the last 24 hours that have not succeeded since, a hundred at most."""
     stranded_runs: list[StrandedRun]
     """Overdue runs that no node can take or that their node does not start, a hundred at most."""
+    delay: ClusterDelay
     nodes: list[NodeView]
     version: str
     level: LevelView
@@ -215,6 +237,7 @@ class ClusterService:
             ],
             troubled_jobs=self.troubles.of(caller),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
+            delay=cluster_delay(agreed, self._state_client.now()),
             nodes=self._watch.views(),
             version=__version__,
             level=level_view(agreed),
