@@ -35,6 +35,7 @@ from croncord.daemon.cluster_entry import MembershipWatch, find_place, identity_
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.data_dir import DataDir, removal_of
 from croncord.daemon.disk_room import DiskRoom, explained
+from croncord.daemon.history_writer import HistoryWriter
 from croncord.daemon.log_level import LevelInForce
 from croncord.daemon.only_here import OnlyHere
 from croncord.daemon.output_jobs import OutputParts
@@ -230,9 +231,9 @@ class Daemon(BackgroundParts):
             before_snapshot=self._flush,
             make_room=self._room.make_room,
         )
-        ledger = self._ledger
-        self._replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
-        self._replica.on_restored(self._fill_gap)
+        self._history = HistoryWriter(self._ledger, self._replica)
+        self._in_background("history", self._history.run())
+        self._replica.on_restored(self._audit.lacks_rows.set)
         prints = self._settings.log_audit_entries
         self._replica.subscribe(AuditWriter(self._audit, self._settings.name, prints=prints))
         await self._replica.start()
@@ -248,16 +249,9 @@ class Daemon(BackgroundParts):
             on_removed=self._leave,
         ).start()
 
-    def _fill_gap(self) -> None:
-        """File the rows that a snapshot brings and have the others fetched: no command shows them again."""
-        recent = self._replica.state.recent.values()
-        self._ledger.put([row for rows in recent for row in rows])
-        self._ledger.lacks_rows.set()
-        self._audit.lacks_rows.set()
-
     async def _flush(self) -> None:
         """Have on disk what commands told, before those commands are forgotten."""
-        await self._ledger.flush()
+        await self._history.flush()
         await self._audit.flush()
 
     def _keep_outputs(self) -> OutputParts:

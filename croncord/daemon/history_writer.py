@@ -1,0 +1,68 @@
+"""Stores the run records of each applied command, and those that a snapshot contains."""
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping, Sequence
+
+from croncord.domain.run import Run
+from croncord.errors import StoreError
+from croncord.logs.ledger import RunLedger
+from croncord.pacing import paced
+from croncord.state.commands import AnyCommand
+from croncord.state.port import Replica
+from croncord.state.state import Outcome
+
+
+class HistoryWriter:
+    """A listener of the replica.
+
+    No command repeats the recent records of a snapshot. The run history usually has them already,
+    so they are compared with it in the background and written only if they differ.
+    """
+
+    def __init__(self, ledger: RunLedger, replica: Replica) -> None:
+        self._ledger = ledger
+        self._replica = replica
+        self._snapshots: deque[tuple[Mapping[str, Sequence[Run]], set[str]]] = deque()
+        """The records of each snapshot by job, and the IDs that commands have written since."""
+        self._restored = asyncio.Event()
+        self._comparing = asyncio.Lock()
+        replica.subscribe(self._on_applied)
+        replica.on_restored(self._on_restored)
+
+    async def run(self) -> None:
+        """Store the records of each restored snapshot; cancel to stop."""
+        while True:
+            await self._restored.wait()
+            self._restored.clear()
+            await self._store_snapshots()
+
+    async def flush(self) -> None:
+        """Return when all records so far are on disk. Raises StoreError if they never will be."""
+        await self._store_snapshots()
+        await self._ledger.flush()
+
+    def _on_applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+        self._ledger.put(outcome.rows)
+        for _, newer in self._snapshots:
+            newer.update(run.id for run in outcome.rows)
+
+    def _on_restored(self) -> None:
+        self._snapshots.append((self._replica.state.recent.copy_entries(), set()))
+        self._restored.set()
+        self._ledger.lacks_rows.set()
+
+    async def _store_snapshots(self) -> None:
+        async with self._comparing:
+            while self._snapshots:
+                recent, newer = self._snapshots[0]
+                async for runs in paced(recent.values()):
+                    candidates = (run for run in runs if run.id not in newer)
+                    self._ledger.put([run for run in candidates if not self._is_stored(run)])
+                self._snapshots.popleft()
+
+    def _is_stored(self, run: Run) -> bool:
+        try:
+            return self._ledger.get(run.id) == run
+        except StoreError:
+            return False
