@@ -26,9 +26,10 @@ from croncord.clock import ManualClock
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.run import LogInfo, Run, run_id
+from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
-from croncord.logs.retention import Keep, Retention
+from croncord.logs.retention import Retention
 from croncord.ports import RunFilter
 from croncord.service.why import nearest
 from croncord.state.state import ClusterState

@@ -26,7 +26,7 @@ from croncord.domain.audit import AuditEntry
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Conflict
-from croncord.logs.retention import Keep
+from croncord.logs.job_limits import Keep
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.state.restoring import BY, Beginning, Restoring

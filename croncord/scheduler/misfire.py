@@ -12,7 +12,7 @@ from croncord.domain.lifecycle import Reason, Trigger
 from croncord.domain.model import Job, Misfire
 from croncord.domain.run import Run
 from croncord.domain.ticks import ticks_after
-from croncord.logs.retention import Keep
+from croncord.logs.job_limits import Keep
 
 _ROWS_MOST: Final = 5000
 """Of late ticks that never start, whatever a job wants to keep: their rows hold up its next runs."""

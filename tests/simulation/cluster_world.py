@@ -30,8 +30,9 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node
 from croncord.domain.run import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
+from croncord.logs.job_limits import Keep
 from croncord.logs.ledger_fill import LedgerFiller
-from croncord.logs.retention import Keep, oldest_kept
+from croncord.logs.retention import oldest_kept
 from croncord.node.agent import Agent
 from croncord.node.clock_watch import ClockWatch
 from croncord.node.node_reports import NodeReports

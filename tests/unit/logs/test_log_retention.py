@@ -15,9 +15,10 @@ from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
 from croncord.logs.budget import Budget
+from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_fill import LedgerFiller
-from croncord.logs.retention import Keep, Retention
+from croncord.logs.retention import Retention
 from croncord.ports import LogKey, RunFilter
 
 NOW = datetime(2026, 5, 20, 15, tzinfo=UTC)
