@@ -6,24 +6,19 @@
     job_state job, zero, state, zero, run id -> empty; a lone zero: it is complete
     counts    see `croncord.logs.ledger_counts`
 
-A page walks the indexes of all filters at once, from the newest down: whichever stands highest is
-moved to the others' position, so the cost is that of the rarest value (a leapfrog join, Veldhuizen
-2014).
+`croncord.logs.ledger_query` finds the records of a page in these indexes.
 """
 
 import asyncio
-import heapq
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
-from itertools import cycle, islice
+from itertools import chain, islice
+from operator import attrgetter
 from pathlib import Path
 from typing import Final, TypeVar
 
-import msgspec
-
-from croncord.domain.lifecycle import RunState
 from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary
 from croncord.logs.blocks import DamagedError
@@ -39,11 +34,10 @@ from croncord.logs.ledger_counts import (
     stored_days,
     stored_parts,
 )
+from croncord.logs.ledger_query import Query
 from croncord.logs.ledger_rows import (
     INDEXED,
-    NOT_SKIPPED,
     PAIR,
-    SKIPPING,
     bounds,
     day_ids,
     day_of_id,
@@ -53,14 +47,11 @@ from croncord.logs.ledger_rows import (
     pack_run,
     pair_key,
     unpack_run,
-    wanted_prefixes,
 )
 from croncord.logs.newest_rows import NewestRows
 from croncord.logs.store import Reading, Store, Writing
+from croncord.pacing import checkpoint
 from croncord.ports import RunFilter
-
-STEPS_MAX: Final = 50_000
-"""A page gives up after so many index steps, about a tenth of a second, with what it has."""
 
 PAGE_ROWS: Final = 300
 """What another node gets at a time."""
@@ -70,6 +61,7 @@ COUNTED_AT_ONCE: Final = 20_000
 COUNTING_PAUSE_SECONDS: Final = 0.1
 
 _Result = TypeVar("_Result")
+_ID = attrgetter("id")
 _NOTHING = b""
 _COMPLETE = b"\0"
 _log = logging.getLogger(__name__)
@@ -135,30 +127,38 @@ class RunLedger(DayStore[Run | None]):
     def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return at most `limit` rows, newest nominal time first, with ids below `before`.
 
-        `since` is inclusive, `until` exclusive. Gives up after `STEPS_MAX` steps, which takes two
+        `since` is inclusive, `until` exclusive. Gives up after 50,000 steps, which takes two
         filters that each match very many rows but never the same one.
         """
+        found = chain.from_iterable(self._batches(where, limit, before))
+        return sorted(found, key=_ID, reverse=True)[:limit]
+
+    async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return what `page` returns, without blocking the event loop for long."""
+        found: list[Run] = []
+        for batch in self._batches(where, limit, before):
+            found += batch
+            await checkpoint()
+        return sorted(found, key=_ID, reverse=True)[:limit]
+
+    def _batches(self, where: RunFilter, limit: int, before: str) -> Iterator[list[Run]]:
+        """Yield the candidates for a page. No transaction is open between two batches."""
         low, high = bounds(where, before)
         recent = {**self._in_flight, **self._waiting}
-        found = [
+        yield [
             run
             for key, run in recent.items()
             if run is not None and key < high and matches(run, where)
         ]
-        with self._store.read() as reading:
-            stored = 0
-            for key in _in_reach(reading, where, low, high):
-                if stored >= limit:
-                    break
-                value = reading.get(ROWS, key)
-                if value is None or key in recent:
-                    continue
-                run = self._sound(value)
-                if run is not None:
-                    found.append(run)
-                    stored += 1
-        found.sort(key=lambda run: run.id, reverse=True)
-        return found[:limit]
+        query = Query(where, low, high, limit)
+        while limit > 0 and not query.is_done:
+            with self._store.read() as reading:
+                keys = (key for key in query.advance(reading) if key not in recent)
+                values = (reading.get(ROWS, key) for key in keys)
+                runs = (self._sound(value) for value in values if value is not None)
+                batch = list(islice((run for run in runs if run is not None), limit))
+            limit -= len(batch)
+            yield batch
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return the first page of a job's rows in short; cheap when it is asked for again."""
@@ -335,43 +335,3 @@ def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None)
         writing.delete(field, entry)
     for field, entry in new - old:
         writing.put(field, entry, _NOTHING)
-
-
-def _in_reach(reading: Reading, where: RunFilter, low: bytes, high: bytes) -> Iterator[bytes]:
-    """Yield matching run ids from the newest down, of the jobs asked for."""
-    if where.state == RunState.SKIPPED and not where.skipped:
-        return iter(())
-    # So that many skipped ticks cost nothing to pass over.
-    apart: list[dict[str, str]] = []
-    if not where.state and not (where.skipped and where.paused):
-        apart = [{"state": state} for state in NOT_SKIPPED]
-        apart += [{"state": RunState.SKIPPED}] * where.skipped
-    elif where.state == RunState.SKIPPED and not where.paused and not where.reason:
-        apart = [{"reason": reason} for reason in SKIPPING]
-    if apart:
-        one_each = (msgspec.structs.replace(where, **fields) for fields in apart)
-        return heapq.merge(*(_in_reach(reading, one, low, high) for one in one_each), reverse=True)
-    if where.job_ids is None or where.job_id:
-        asked_for = where.job_ids is None or where.job_id in where.job_ids
-        return _matching(reading, where, low, high) if asked_for else iter(())
-    one_each = (msgspec.structs.replace(where, job_id=job_id) for job_id in where.job_ids)
-    return heapq.merge(*(_matching(reading, one, low, high) for one in one_each), reverse=True)
-
-
-def _matching(reading: Reading, where: RunFilter, low: bytes, high: bytes) -> Iterator[bytes]:
-    """Yield run ids from below `high` down to `low` that are in all wanted indexes."""
-    lists = wanted_prefixes(where) or [(ROWS, b"")]
-    limit = high
-    agreed = 0
-    for table, prefix in islice(cycle(lists), STEPS_MAX):
-        item = reading.below(table, prefix + limit)
-        if item is None or not item[0].startswith(prefix):
-            return
-        found = item[0][len(prefix) :]
-        if found < low:
-            return
-        agreed = agreed + 1 if limit == found + b"\0" else 1
-        limit = found + b"\0"
-        if agreed == len(lists):
-            yield found
-            limit, agreed = found, 0

@@ -8,7 +8,7 @@ import base64
 import hashlib
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -18,6 +18,8 @@ from croncord.logs.blocks import DamagedError
 from croncord.logs.keys import day_of, with_check, without_check
 from croncord.logs.keys import pack_run as _pack_id
 from croncord.ports import RunFilter
+
+T = TypeVar("T")
 
 INDEXED: Final = ("job_id", "state", "reason", "node", "trigger", "flow")
 """Fields of `Run` and of `RunFilter` that have an index each."""
@@ -51,6 +53,13 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Run)
 
 
+class _JobOfRun(msgspec.Struct, gc=False):
+    job_id: str
+
+
+_job_decoder = msgspec.msgpack.Decoder(_JobOfRun)
+
+
 _FIELDS = msgspec.structs.fields(Run)
 _DEFAULTS = {
     field.name: field.default
@@ -70,9 +79,18 @@ def pack_run(run: Run) -> bytes:
 
 def unpack_run(data: bytes) -> Run:
     """Return a row. Raises DamagedError when it is damaged."""
+    return _decode(_decoder, data)
+
+
+def job_id_of(data: bytes) -> str:
+    """Return the job id of a stored record without decoding the rest. Raises DamagedError."""
+    return _decode(_job_decoder, data).job_id
+
+
+def _decode(decoder: "msgspec.msgpack.Decoder[T]", data: bytes) -> T:
     body = without_check(data)
     try:
-        return _decoder.decode(body)
+        return decoder.decode(body)
     except (msgspec.DecodeError, ValueError) as error:
         raise DamagedError(f"a run record is corrupted: {error}") from error
 

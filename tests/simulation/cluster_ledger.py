@@ -64,6 +64,10 @@ class SimulatedLedger:
         ids = sorted((run_id for run_id in rows if not before or run_id < before), reverse=True)
         return [rows[run_id] for run_id in ids if matches(rows[run_id], where)][:limit]
 
+    async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return the same as `page`."""
+        return self.page(where, limit=limit, before=before)
+
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return summaries of a job's newest rows."""
         return [summary_of(run) for run in self.page(RunFilter(job_id=job_id), limit=limit)]

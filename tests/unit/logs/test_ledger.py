@@ -112,7 +112,7 @@ async def test_a_value_too_long_for_a_key_is_found_all_the_same(tmp_path):
 
 
 async def test_two_filters_that_never_agree_end_in_bounded_cost(tmp_path, monkeypatch):
-    monkeypatch.setattr("croncord.logs.ledger.STEPS_MAX", 20)
+    monkeypatch.setattr("croncord.logs.ledger_query.STEPS_MAX", 20)
     async with ledger_at(tmp_path) as ledger:
         ledger.put([row(m, node=f"n{m % 2}", job=f"j{m % 2}") for m in range(100)])
         await ledger.flush()
