@@ -28,6 +28,7 @@ from croncord.raft.applier import Applier
 from croncord.raft.engine.proposals import Proposal, Sequel
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.engine_thread import EngineThread
+from croncord.raft.scratch_file import ScratchFile
 from croncord.raft.wire.resolve import is_loopback
 from croncord.state.commands import AnyCommand, ClaimRuns, TriggerRun, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal
@@ -101,7 +102,7 @@ class RaftReplica:
                 hint="Configure the same cluster secret on every node.",
             )
         self._name = name
-        self._applier = Applier()
+        self._applier = Applier(ScratchFile(data_dir / "raft").store)
         self._on_failure = on_failure
         self._before_snapshot = before_snapshot
         self._snapshot_task: asyncio.Task[None] | None = None
@@ -123,7 +124,7 @@ class RaftReplica:
             accepted=accepted,
             tls=tls,
             settings=settings or EngineSettings(),
-            decode=decode_image,
+            decode=lambda parts: decode_image(parts, ScratchFile(data_dir / "raft").store),
             wants=joins_as,
             advertise=advertise,
             make_room=make_room,

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.reserve import NODE_BYTES, free_bytes
+from croncord.state.packed_table import Stored
 
 FREE_BYTES_MIN: Final = 8 * NODE_BYTES
 """The last space on a disk is left to the journal and the emergency reserve."""
@@ -40,7 +41,7 @@ class _SlotFile:
         """Offsets by slot size. Any thread appends; only the thread that stores removes."""
 
 
-class Slot:
+class Slot(Stored):
     """A part of the file that is reserved for as long as this object exists."""
 
     __slots__ = ("_file", "_length", "_offset")

@@ -230,10 +230,11 @@ def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
 
 def _was_added_after(agreed: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
     """Whether the retained versions show that a job gained its dependency on another after that time."""
-    earlier = [it.spec.after for it in agreed.versions.get(job.id, ()) if it.updated_at <= at]
-    if not earlier or len(earlier[-1]) >= len(job.spec.after):  # the upstream job may be renamed
+    earlier = agreed.versions.current_at(job.id, at)
+    # The upstream job may have been renamed.
+    if earlier is None or len(earlier.spec.after) >= len(job.spec.after):
         return False
-    return all(entry.job != upstream.name for entry in earlier[-1])
+    return all(entry.job != upstream.name for entry in earlier.spec.after)
 
 
 def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOutcome:

@@ -15,7 +15,7 @@ from typing import Any, Final, get_args, get_type_hints
 
 import msgspec
 
-from croncord.state.interning import restore_entry
+from croncord.state.interning import SharedParts
 from croncord.state.packed_table import PackedEntries, Store, in_memory
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import StateCopy
@@ -108,7 +108,7 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
         if name not in _field_decoders:
             raise ValueError(f"unknown field {name} in the snapshot; upgrade this node")
         setattr(state, name, _field_decoders[name].decode(encoded))
-    tables = state.tables()
+    tables, shared = state.tables(), SharedParts()
     # A million new objects would set off full collections that stop every thread for seconds.
     collects = gc.isenabled()
     gc.disable()
@@ -117,7 +117,8 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
             part = _slice_decoder.decode(frame)
             table, decoder = tables[part.table], _entry_decoders[part.table]
             for key, encoded in part.entries.items():
-                restore_entry(table, state.jobs, key, decoder.decode(encoded))
+                value = shared.entry(state.jobs, part.table, key, decoder.decode(encoded))
+                table[shared.string(key)] = value
         state.rebuild_indexes()
     except KeyError as error:
         raise ValueError(f"unknown table {error} in the snapshot; upgrade this node") from None

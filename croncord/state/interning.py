@@ -8,15 +8,13 @@ digests can be compared. It changes no value.
 """
 
 import enum
-import sys
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import inspect
 
-from croncord.domain.job_result import JobResult
 from croncord.domain.level import structs_in
 from croncord.domain.model import Job
 
@@ -30,10 +28,14 @@ _Field = tuple[str, Any, bool]
 """Name and default of a field that may hold a copy of its default, and whether it may hold structs."""
 
 
-def share_defaults(value: T) -> T:
-    """Return an equal value in which whatever equals its default is that default."""
+def share_defaults(value: T, previous: T | None = None) -> T:
+    """Return an equal value in which whatever equals its default is that default.
+
+    `previous` is an earlier result. Items that a tuple has in common with it are not examined again.
+    """
     if isinstance(value, tuple):
-        items = tuple(map(share_defaults, value))
+        known = set(map(id, previous)) if isinstance(previous, tuple) else ()
+        items = tuple(item if id(item) in known else share_defaults(item) for item in value)
         is_same = all(new is old for new, old in zip(items, value, strict=True))
         return value if is_same else items  # type: ignore[return-value]  # a tuple for a tuple
     changed = {}
@@ -69,32 +71,31 @@ def _is_interned(default: object) -> bool:
     return isinstance(default, str | bytes | tuple) and not default
 
 
-def restore_entry(
-    table: MutableMapping[str, Any], jobs: Mapping[str, Job], key: str, value: Any
-) -> None:
-    """Store an entry from a snapshot, sharing equal parts that decoding has duplicated.
+class SharedParts:
+    """Removes the duplicates that decoding a snapshot creates."""
 
-    `jobs` are the jobs that were restored before it.
-    """
-    job = jobs.get(key)
-    if isinstance(value, Job):
-        job = value = _with_shared_strings(value)
-    elif isinstance(value, JobResult):
-        value = _with_shared_entries(value)
-    elif job is not None and isinstance(value, tuple) and value and isinstance(value[-1], Job):
-        value = (*value[:-1], _with_parts_of(job, value[-1]))
-    table[job.id if job is not None and job.id == key else key] = value
+    def __init__(self) -> None:
+        self._strings: dict[str, str] = {}
 
+    def string(self, text: str) -> str:
+        """Return the first equal string that was passed in."""
+        return self._strings.setdefault(text, text)
 
-def _with_shared_strings(job: Job) -> Job:
-    spec = msgspec.structs.replace(job.spec, tags=tuple(map(sys.intern, job.spec.tags)))
-    return msgspec.structs.replace(job, spec=spec, updated_by=sys.intern(job.updated_by))
+    def entry(self, jobs: Mapping[str, Job], table: str, key: str, value: Any) -> Any:
+        """Return an equal entry of a table; `jobs` are the jobs that were restored before it."""
+        if table == "jobs":
+            return self._with_shared_strings(value)
+        if table == "versions" and value and key in jobs:
+            return (*value[:-1], _with_parts_of(jobs[key], value[-1]))
+        return value
 
-
-def _with_shared_entries(result: JobResult) -> JobResult:
-    latest = {entry: entry for entry in result.latest.values()}
-    conclusive = {scope: latest.get(entry, entry) for scope, entry in result.conclusive.items()}
-    return msgspec.structs.replace(result, conclusive=conclusive)
+    def _with_shared_strings(self, job: Job) -> Job:
+        spec = job.spec
+        if spec.tags:
+            spec = msgspec.structs.replace(spec, tags=tuple(map(self.string, spec.tags)))
+        return msgspec.structs.replace(
+            job, id=self.string(job.id), spec=spec, updated_by=self.string(job.updated_by)
+        )
 
 
 def _with_parts_of(job: Job, version: Job) -> Job:

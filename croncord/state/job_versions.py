@@ -10,16 +10,16 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.model import Job
-from croncord.state.packed_table import PackedTable, Store
+from croncord.state.packed_table import PackedTable, Store, Stored
 
 VERSIONS_KEPT: Final = 20
 
 
-class JobVersions(PackedTable[Job]):
+class JobVersions(PackedTable[tuple[Job, ...]]):
     """By job ID, the last `VERSIONS_KEPT` versions and those that active runs need."""
 
     def __init__(self, store: Store) -> None:
-        super().__init__(Job, store)
+        super().__init__(tuple[Job, ...], store)
         self._newest: dict[str, Job] = {}
         self._over_limit: set[str] = set()
         self._in_use: dict[str, dict[int, Job | None]] = {}
@@ -61,6 +61,10 @@ class JobVersions(PackedTable[Job]):
     def is_over_limit(self, job_id: str) -> bool:
         """Whether a job has more than `VERSIONS_KEPT` versions."""
         return job_id in self._over_limit
+
+    def _packed(self, value: tuple[Job, ...]) -> tuple[Job, ...] | bytes | Stored:
+        """Leave a single version decoded: as the newest one, it is in memory anyway."""
+        return value if len(value) < 2 else super()._packed(value)
 
     def _forget(self, job_id: str) -> None:
         self._newest.pop(job_id, None)

@@ -1,13 +1,14 @@
-"""A table that keeps its tuples as compressed bytes, in memory or in external storage.
+"""A table that keeps its values as bytes, in memory or in external storage.
 
 The representation is local to a node. Digests, snapshots and the values that readers get are the same
-as with a `Table`. A tuple of one item stays decoded: packing it would save little.
+as with a `Table`. Decoded values take five to ten times as much memory.
 """
 
 import sys
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -23,6 +24,10 @@ V = TypeVar("V")
 
 _DECODED_KEPT: Final = 32
 """One command or request reads the same entry several times."""
+_SMALL_BYTES: Final = 512
+"""Shorter values stay in memory, uncompressed."""
+_ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
+"""No msgpack value starts with these bytes, because the first is a complete value."""
 _OPTIONS: Final[dict[int, int]] = {
     zstd.CompressionParameter.compression_level: 1,
     zstd.CompressionParameter.checksum_flag: 1,
@@ -31,9 +36,12 @@ _compressor = zstd.ZstdCompressor(options=_OPTIONS)
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Stored(Protocol):
+class Stored(ABC):
     """Bytes outside of memory. Any thread can read them for as long as it holds this object."""
 
+    __slots__ = ()
+
+    @abstractmethod
     def read(self) -> bytes:
         """Return the bytes."""
 
@@ -47,16 +55,18 @@ def in_memory(data: bytes) -> bytes:
     return data
 
 
-class PackedEntries(Mapping[str, tuple[V, ...]]):
+class PackedEntries(Mapping[str, V]):
     """The contents of a `PackedTable`, decoded on every access."""
 
-    def __init__(self, kind: type[V], entries: dict[str, tuple[V, ...] | bytes | Stored]) -> None:
-        self._kind = kind
+    def __init__(
+        self, decode: Callable[[bytes], V], entries: dict[str, V | bytes | Stored]
+    ) -> None:
+        self._decode = decode
         self._entries = entries
 
-    def __getitem__(self, key: str) -> tuple[V, ...]:
+    def __getitem__(self, key: str) -> V:
         entry = self._entries[key]
-        return entry if isinstance(entry, tuple) else _decoded(self._kind, entry)
+        return self._decode(_unpacked(entry)) if isinstance(entry, _PACKED) else entry
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._entries)
@@ -67,37 +77,31 @@ class PackedEntries(Mapping[str, tuple[V, ...]]):
     def encoded_items(self) -> Iterator[tuple[str, bytes]]:
         """Yield each key with its value as msgpack, without decoding it."""
         for key, entry in self._entries.items():
-            yield key, _encode(entry) if isinstance(entry, tuple) else _decompressed(entry)
+            yield key, _unpacked(entry) if isinstance(entry, _PACKED) else _encode(entry)
 
 
-class PackedTable(BaseTable[tuple[V, ...]]):
-    """String keys to tuples of immutable values of one type."""
+class PackedTable(BaseTable[V]):
+    """String keys to immutable values of one type: structs, or tuples of structs."""
 
     def __init__(self, kind: type[V], store: Store = in_memory) -> None:
         super().__init__()
-        self._kind = kind
+        self._decode: Callable[[bytes], V] = _decoder(kind).decode  # type: ignore[arg-type]  # types are hashable
         self._store = store
-        self._entries: dict[str, tuple[V, ...] | bytes | Stored] = {}
-        self._decoded: dict[str, tuple[V, ...]] = {}
+        self._entries: dict[str, V | bytes | Stored] = {}
+        self._decoded: dict[str, V] = {}
 
-    def __getitem__(self, key: str) -> tuple[V, ...]:
+    def __getitem__(self, key: str) -> V:
+        if key in self._decoded:
+            return self._decoded[key]
         entry = self._entries[key]
-        if isinstance(entry, tuple):
+        if not isinstance(entry, _PACKED):
             return entry
-        if key not in self._decoded:
-            self._keep_decoded(key, _decoded(self._kind, entry))
-        return self._decoded[key]
+        return self._keep_decoded(key, self._decode(_unpacked(entry)))
 
-    def __setitem__(self, key: str, value: tuple[V, ...]) -> None:
-        shared = {id(item) for item in self._decoded.pop(key, ())}
-        value = tuple(item if id(item) in shared else share_defaults(item) for item in value)
+    def __setitem__(self, key: str, value: V) -> None:
+        value = share_defaults(value, previous=self._decoded.pop(key, None))
         self._set_hash(key, value)
-        if len(value) < 2:
-            self._entries[key] = value
-            return
-        packed = _compressor.compress(_encode(value), _compressor.FLUSH_FRAME)
-        # The compressor shrinks a larger buffer. Keeping that buffer would fragment the heap.
-        self._entries[key] = self._store(bytes(memoryview(packed)))
+        self._entries[key] = self._packed(value)
         self._keep_decoded(key, value)
 
     def __delitem__(self, key: str) -> None:
@@ -107,24 +111,33 @@ class PackedTable(BaseTable[tuple[V, ...]]):
 
     def copy_entries(self) -> PackedEntries[V]:
         """Return a shallow copy, without decoding anything."""
-        return PackedEntries(self._kind, self._entries.copy())
+        return PackedEntries(self._decode, self._entries.copy())
 
-    def _keep_decoded(self, key: str, value: tuple[V, ...]) -> None:
+    def _packed(self, value: V) -> V | bytes | Stored:
+        # Encoder and compressor return a shrunk buffer. Keeping it, not a copy, fragments the heap.
+        encoded = _encode(value)
+        if len(encoded) < _SMALL_BYTES:
+            return bytes(memoryview(encoded))
+        compressed = _compressor.compress(encoded, _compressor.FLUSH_FRAME)
+        return self._store(bytes(memoryview(compressed)))
+
+    def _keep_decoded(self, key: str, value: V) -> V:
         self._decoded[key] = value
         if len(self._decoded) > _DECODED_KEPT:
             del self._decoded[next(iter(self._decoded))]
+        return value
 
 
-def _decompressed(entry: bytes | Stored) -> bytes:
+_PACKED: Final = (bytes, Stored)
+
+
+def _unpacked(entry: bytes | Stored) -> bytes:
+    if isinstance(entry, bytes) and not entry.startswith(_ZSTD_MAGIC):
+        return entry
     data: bytes = zstd.decompress(entry if isinstance(entry, bytes) else entry.read())
     return data
 
 
-def _decoded(kind: type[V], entry: bytes | Stored) -> tuple[V, ...]:
-    value: tuple[V, ...] = _decoder(kind).decode(_decompressed(entry))
-    return value
-
-
 @cache
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    return msgspec.msgpack.Decoder(tuple[kind, ...])
+    return msgspec.msgpack.Decoder(kind)

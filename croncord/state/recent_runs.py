@@ -32,12 +32,12 @@ class RecentRuns(NotifyTables):
 
     def __init__(self) -> None:
         super().__init__()
-        self.recent = PackedTable(Run)
+        self.recent = PackedTable(tuple[Run, ...])
         """The last finished runs of each job, sorted by id. For a job's state, use `result_of`.
 
         Reading an entry decodes it, which is too slow to do for all jobs in one request.
         """
-        self.results: Table[JobResult] = Table()
+        self.results = PackedTable(JobResult)
         """By job id, for jobs that finished a run at feature level 4 or later."""
         self.last_states: Counter[str] = Counter()
         """The number of jobs with each `last_state`."""
@@ -110,9 +110,8 @@ class RecentRuns(NotifyTables):
     def _index_last_state(self, job_id: str) -> None:
         if (old := self._last_state.pop(job_id, None)) is not None:
             self.last_states[old] -= 1
-        rows = self.recent.get(job_id, ())
-        is_plain = job_id not in self.results and _last_run_decides(rows)
-        state = rows[-1].state if is_plain else self.result_of(job_id).state
+        rows = () if job_id in self.results else self.recent.get(job_id, ())
+        state = rows[-1].state if _last_run_decides(rows) else self.result_of(job_id).state
         if state is None:
             return
         self._last_state[job_id] = str(state)

@@ -19,7 +19,7 @@ from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, S
 from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
 from croncord.domain.run import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
-from croncord.state.interning import restore_entry
+from croncord.state.interning import SharedParts
 from croncord.state.state import ClusterState
 
 _VERSION = b"\x01"
@@ -66,7 +66,7 @@ class StateCopy(
     delivered: dict[str, Delivery] = {}
     flows: dict[str, Flow] = {}
     request_digests: dict[str, str] = {}
-    results: dict[str, JobResult] = {}
+    results: Mapping[str, JobResult] = {}
     workers: dict[str, WorkerIdentity] = {}
     worker_policies: dict[str, WorkerPolicy] = {}
 
@@ -107,8 +107,9 @@ def decode_state(data: bytes) -> ClusterState:
     state = ClusterState()
     for name in _SCALARS:
         setattr(state, name, getattr(copy, name))
+    shared = SharedParts()
     for name, table in state.tables().items():
         for key, value in getattr(copy, name).items():
-            restore_entry(table, state.jobs, key, value)
+            table[shared.string(key)] = shared.entry(state.jobs, name, key, value)
     state.rebuild_indexes()
     return state
