@@ -50,6 +50,12 @@ groups:
         annotations:
           summary: A run was due {{ $value | humanizeDuration }} ago, but the leader has not scheduled it
 
+      - alert: CronCordDelayingRuns
+        expr: max by (job) (croncord_delayed_minutes) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster delayed or skipped scheduled runs in {{ $value }} of the last 10 minutes
+
       - alert: CronCordTickMissed
         expr: >-
           max by (job) (

@@ -19,7 +19,7 @@ from croncord.errors import CronCordError
 from croncord.node import agent, result_queue, starter
 from croncord.node.agent_journal import Note
 from croncord.raft import applier
-from croncord.scheduler import pending_runs, ticks
+from croncord.scheduler import deferral, pending_runs, ticks
 from croncord.state import apply, jobs_apply, runs_apply
 from croncord.state.commands import AssignRuns, ClaimRuns, DecideTicks, FinishRuns
 
@@ -321,6 +321,12 @@ def lost_stays_lost(patch: Patch) -> None:
         return runs_apply.finish_runs(state, msgspec.structs.replace(command, results=kept))
 
     handle(patch, FinishRuns, deaf)
+
+
+@bug("false-overlap")
+def any_active_run_is_an_overlap(patch: Patch) -> None:
+    """The cluster's own delay is recorded as the job's overlap."""
+    patch(deferral, "skip_for", lambda _at, earlier, *_rest: deferral.overlap_with(earlier.id))
 
 
 @bug("overlap")

@@ -17,6 +17,7 @@ SHORT = {
     "lost node_restarted": "lost",
     "missed no_quorum": "missed",
     "skipped overlap": "overlap",
+    "skipped cluster_delay": "delay",
     "skipped queue_full": "full",
     "skipped replaced": "replaced",
     "killed replaced": "killed",

@@ -239,7 +239,7 @@ class Stage:
         """`late-records`: the runs whose record was not final soon after its cause.
 
         The limit is a second after the scheduled time or the end of the last process, or five
-        seconds after the last boot.
+        seconds after the last boot. A deferred run may be skipped up to 31 seconds after its decision.
         """
         lines = []
         for closed in self.world.account.closed.values():
@@ -247,6 +247,8 @@ class Stage:
                 process = self._process(run)
                 cause = self.world.instant(process.ended) if process else run.nominal_time
                 is_prompt = self.world.instant(at) - cause < timedelta(seconds=1)
+                if run.is_deferred and process is None:
+                    is_prompt = self.world.instant(at) - run.decided_at < timedelta(seconds=31)
                 if not is_prompt and not 0 <= at - self._booted < 5:
                     lines.append(f"{self.world.instant(at):%H:%M:%S} {run.job_id} {self._row(run)}")
         return "\n".join(sorted(lines))

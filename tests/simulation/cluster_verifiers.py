@@ -12,6 +12,7 @@ from itertools import pairwise
 from cluster_account import Verdict
 from cluster_clocks import CLOCKS
 from cluster_machine import Witness
+from cluster_overlaps import deferred_runs_do_not_follow_long_scripts, overlaps_are_real
 from cluster_questions import (
     by_run,
     by_time,
@@ -47,6 +48,7 @@ _NEVER_RAN = frozenset({RunState.SKIPPED, RunState.MISSED})
 _BY_RULE = frozenset(
     {
         Reason.OVERLAP,
+        Reason.CLUSTER_DELAY,
         Reason.QUEUE_FULL,
         Reason.REPLACED,
         Reason.CALENDAR,
@@ -75,6 +77,8 @@ def verify(story) -> list[Violation]:
         reasons_are_true,
         nothing_starts_too_early_or_beyond_its_window,
         runs_do_not_overlap,
+        overlaps_are_real,
+        deferred_runs_do_not_follow_long_scripts,
         what_is_stopped_stays_stopped,
         what_is_killed_ends,
         what_was_acknowledged_is_there,
@@ -215,6 +219,10 @@ def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0
     match row.reason:
         case Reason.OVERLAP if row.trigger is Trigger.CATCH_UP and spec.misfire.policy == "run_all":
             return "it was to wait for its turn"
+        case Reason.OVERLAP if is_tick(row):
+            return ""  # see `overlaps_are_real`
+        case Reason.CLUSTER_DELAY if not is_tick(row) or spec.overlap == "allow":
+            return "it had nothing to wait for"
         case Reason.OVERLAP if not lane and not same:
             return "nothing else was open"
         case Reason.QUEUE_FULL if not lane and not same:
@@ -476,6 +484,7 @@ def _not_met(story, run: Run, witnesses: list[Witness]) -> str:
     queues = spec.overlap in ("queue_one", "queue_all", "replace")
     if (
         queues
+        or run.is_deferred
         or spec.locks
         or is_limited(story)
         or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)

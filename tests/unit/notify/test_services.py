@@ -25,8 +25,8 @@ from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 
 VAULT = SecretVault(CLUSTER_SECRET)
-TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock")
-GOOD = ("recovery", "quorum", "test")
+TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock", "delayed")
+GOOD = ("recovery", "quorum", "on_time", "test")
 
 
 @pytest.fixture
@@ -61,7 +61,7 @@ def delivery(kind="failure", **fields):
         "exit_code": 3,
         "excerpt": "no space left",
     }
-    if kind in ("no_quorum", "quorum", "test", "clock"):
+    if kind in ("no_quorum", "quorum", "test", "clock", "delayed", "on_time"):
         about = {"node": "n1"}
     notice = Notice(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
     return Delivery(id=f"id-{kind}", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
@@ -121,6 +121,8 @@ async def test_one_incident_of_a_job_is_opened_and_closed(senders, kind):
         assert there.open == {"croncord/c1/job/j2"}
         assert await tell("no_quorum") == 2
         assert await tell("quorum") == 1
+        assert await tell("delayed") == 2
+        assert await tell("on_time") == 1
         assert await tell("test") == 1
         assert await tell("calendar", calendar="de", detail="404") == 2
         assert await tell("calendar", calendar="de") == 1

@@ -1,0 +1,77 @@
+"""Checks each `overlap` of a scheduled run against what the scripts really did."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from cluster_machine import Witness
+from cluster_questions import by_run, clocks_differ, has_own_lanes, jumped
+from cluster_rules import was_lost
+from cluster_telling import seconds, told
+from cluster_watch import is_tick
+
+from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.run import Run
+
+Found = Iterator[tuple[str, str]]
+
+
+def overlaps_are_real(story) -> Found:
+    """An earlier script ran at the scheduled time and would have on time too, or its run waited on purpose."""
+    if jumped(story):
+        return
+    account, scripts = story.world.account, by_run(story)
+    margin = 4.0 if clocks_differ(story) else 1.0 if "chaos" in story.plan.faults else 0.1
+    of_job: dict[str, list[Run]] = defaultdict(list)
+    for run in account.seen.values():
+        of_job[run.job_id].append(run)
+    for verdict in account.verdicts:
+        run = verdict.row
+        if run.reason is not Reason.OVERLAP or not is_tick(run):
+            continue
+        per_node = has_own_lanes(account.definition_of(run).target)
+        due = seconds(run.nominal_time)
+        was_open = {other.id for other in verdict.others}
+        if not any(
+            any(_overlaps(story, other, it, due, margin) for it in scripts.get(other.id, ()))
+            or ((other.id in was_open or other.id in run.detail) and _may_wait(story, other))
+            for other in of_job[run.job_id]
+            if other.id != run.id and (not per_node or other.target == run.target)
+        ):
+            yield "false-overlap", f"no script was too long ({run.detail}): {told(run)}"
+
+
+def _overlaps(story, run: Run, script: Witness, due: float, margin: float) -> bool:
+    ended = story.ends_at if script.ended is None else script.ended
+    on_time_end = seconds(run.nominal_time) + ended - script.began
+    return script.began - margin <= due <= min(ended, on_time_end) + margin
+
+
+def _may_wait(story, run: Run) -> bool:
+    """Whether the job's own definition, or a request, lets the run start after its scheduled time."""
+    account = story.world.account
+    spec = account.definition_of(run)
+    has_failed = any(it.state is not RunState.LOST for it in run.attempts)
+    is_retried = has_failed or run.detail.startswith("no further attempt")
+    has_no_node = bool(spec.target.nodes or spec.target.labels) and run.node is None
+    waits = spec.locks or spec.jitter_seconds or is_retried or has_no_node
+    return bool(waits) or not is_tick(run) or (was_lost(account, run) and bool(run.reconnected))
+
+
+def deferred_runs_do_not_follow_long_scripts(story) -> Found:
+    """A deferred run never starts after a script that would have overlapped it in any case."""
+    if clocks_differ(story):
+        return
+    account, scripts = story.world.account, by_run(story)
+    for run in account.seen.values():
+        if not run.is_deferred or run.id not in scripts:
+            continue
+        due = seconds(run.nominal_time)
+        for script in story.world.witnesses:
+            other = account.seen[script.key.run_id]
+            is_before = (other.job_id, other.target) == (run.job_id, run.target) and is_tick(other)
+            if not is_before or other.id == run.id or was_lost(account, other):
+                continue
+            if account.definition_of(other).overlap == "skip" and _overlaps(
+                story, other, script, due, margin=-1.0
+            ):
+                yield "late", f"it overlapped {told(script)} and started later: {told(run)}"

@@ -1,0 +1,162 @@
+"""The cluster's own delay defers a scheduled run, and is never recorded as the job's overlap."""
+
+import msgspec
+import pytest
+from builders import Cluster, at
+
+from croncord.domain.lifecycle import RunState
+from croncord.domain.model import Retries, Target
+from croncord.scheduler.deferral import DEFERRED_MAX
+from croncord.scheduler.early_claims import early_claims
+from croncord.state.commands import FinishRuns, RunResult
+from croncord.state.snapshot import decode_state, encode_state
+from croncord.vitals import RunningScripts
+
+EVERY_SECOND = "* * * * * *"
+
+
+def with_first_run(schedule="*/10 * * * * *", **fields):
+    """Return a cluster whose nodes report no script, with a claimed run that is due at 10 s."""
+    cluster = Cluster()
+    cluster.scripts = {}
+    cluster.add_job(schedule=schedule, **fields)
+    cluster.run_until(at(10))
+    return cluster, cluster.claim_all()[0]
+
+
+def finish(cluster, run, started, finished, state=RunState.SUCCEEDED):
+    result = RunResult(
+        run_id=run.id, attempt=1, state=state, started_at=at(started), finished_at=at(finished)
+    )
+    cluster.do(FinishRuns(at=cluster.now, node=run.node, results=(result,)))
+    cluster.decide()
+
+
+def skips(cluster):
+    return [(run.nominal_time.second, run.reason) for run in cluster.rows if run.never_started]
+
+
+def active(cluster):
+    return [run.nominal_time.second for run in cluster.open_runs() if run.is_active]
+
+
+@pytest.mark.parametrize(
+    ("started", "finished", "reason"),
+    [
+        pytest.param(10, 19.9, None, id="the result was late"),
+        pytest.param(13, 22, None, id="the start was late"),
+        pytest.param(21, 22, None, id="it had not started"),
+        pytest.param(10, 20.1, "overlap", id="the script was too long"),
+        pytest.param(11, 22, "overlap", id="it was late and too long"),
+        pytest.param(21, 32, "cluster_delay", id="it had not started and was too long"),
+    ],
+)
+def test_the_result_decides_a_deferred_run(started, finished, reason):
+    cluster, first = with_first_run()
+    cluster.run_until(at(22))
+    assert (skips(cluster), active(cluster)) == ([], [10])
+    cluster.state = decode_state(encode_state(cluster.state))
+    finish(cluster, first, started, finished)
+    assert (skips(cluster), active(cluster)) == (([(20, reason)], []) if reason else ([], [20]))
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(9.9, []), (10.1, [(20, "overlap")])])
+def test_a_report_proves_an_overlap_while_the_script_runs(seconds, expected):
+    cluster, first = with_first_run()
+    cluster.run_until(at(21))
+    cluster.scripts = {first.node: RunningScripts(at=at(21), seconds={first.id: seconds})}
+    cluster.decide()
+    assert skips(cluster) == expected
+
+
+def test_a_deferred_run_is_skipped_after_30_seconds_with_what_was_late():
+    cluster, first = with_first_run()
+    cluster.run_until(at(50))
+    assert skips(cluster) == []
+    cluster.run_until(at(50.5))
+    assert skips(cluster) == [(20, "cluster_delay")]
+    assert cluster.rows[0].detail == f"run {first.id} had no result from node {first.node} yet"
+
+
+def test_runs_that_are_decided_together_start_in_order_up_to_a_limit():
+    cluster = Cluster()
+    cluster.add_job(schedule=EVERY_SECOND)
+    cluster.now = at(DEFERRED_MAX + 2)
+    cluster.decide()
+    assert skips(cluster)[0] == (DEFERRED_MAX + 2, "cluster_delay")
+    assert cluster.rows[0].detail.endswith(" 11.0 s late")
+    for second in range(1, DEFERRED_MAX + 2):
+        assert active(cluster) == [second]
+        finish(cluster, cluster.claim_all()[0], DEFERRED_MAX + 2, DEFERRED_MAX + 2)
+
+
+def test_a_stalled_leader_still_skips_a_real_overlap():
+    cluster, first = with_first_run()
+    cluster.now = at(25)
+    finish(cluster, first, 10, 23)
+    assert (skips(cluster), active(cluster)) == ([(20, "overlap")], [])
+
+
+def test_a_retry_delay_is_the_jobs_own_overlap():
+    cluster, first = with_first_run(retries=Retries(count=1, delay_seconds=15))
+    cluster.run_until(at(20.5))
+    finish(cluster, first, 10, 19.9, RunState.FAILED)
+    cluster.run_until(at(30))
+    assert (skips(cluster), active(cluster)) == ([(20, "overlap"), (30, "overlap")], [])
+
+
+def test_a_deferred_run_with_a_lock_does_not_pass_its_lateness_off_as_a_wait_for_the_lock():
+    cluster, first = with_first_run(locks=("db",))
+    cluster.run_until(at(23))
+    finish(cluster, first, 15, 23)
+    (second,) = cluster.claim_all()
+    cluster.run_until(at(31))
+    finish(cluster, second, 23, 31)
+    assert (skips(cluster), active(cluster)) == ([], [30])
+
+
+def test_a_job_without_a_matching_node_is_not_the_clusters_delay():
+    cluster = Cluster()
+    cluster.add_job(schedule="*/10 * * * * *", target=Target(nodes=("absent",)))
+    cluster.run_until(at(20))
+    assert skips(cluster) == [(20, "overlap")]
+
+
+def test_one_late_node_does_not_hold_up_the_others():
+    cluster, late = with_first_run(target=Target(every_node=True))
+    for run in cluster.open_runs():
+        if run.id != late.id:
+            finish(cluster, run, 10, 10)
+    cluster.run_until(at(21))
+    assert [run.target for run in cluster.open_runs() if run.is_queued] == [late.target]
+    finish(cluster, late, 10, 10)
+    assert (skips(cluster), active(cluster)) == ([], [20, 20, 20])
+
+
+@pytest.mark.parametrize(("is_running", "reason"), [(True, "queue_full"), (False, "cluster_delay")])
+def test_a_full_queue_is_the_jobs_own_only_while_its_script_runs(is_running, reason):
+    cluster, _ = with_first_run(overlap="queue_one")
+    cluster.scripts = None if is_running else {}
+    cluster.run_until(at(30))
+    assert skips(cluster) == [(30, reason)]
+
+
+def test_below_feature_level_4_any_active_run_is_an_overlap():
+    cluster, _ = with_first_run()
+    cluster.state.level = 3
+    cluster.run_until(at(20))
+    assert skips(cluster) == [(20, "overlap")]
+
+
+@pytest.mark.parametrize(
+    ("now", "answering", "claimed"), [(10, "n1 n2", 1), (9.5, "n1 n2", 0), (10, "n1", 0)]
+)
+def test_the_leader_claims_only_due_runs_and_only_for_nodes_that_answer(now, answering, claimed):
+    cluster = Cluster("n1", "n2")
+    cluster.add_job(schedule="*/10 * * * * *")
+    cluster.now = at(now)
+    (command,) = cluster.plan().commands
+    facts = msgspec.structs.replace(cluster.facts(), answering=frozenset(answering.split()))
+    for each in (command, *early_claims(cluster.state, command, facts)):
+        cluster.do(each)
+    assert sum(run.state is RunState.RUNNING for run in cluster.open_runs()) == claimed
