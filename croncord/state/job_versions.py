@@ -58,9 +58,9 @@ class JobVersions(PackedTable[tuple[Job, ...]]):
             return newest
         return next((job for job in reversed(self[job_id]) if job.updated_at <= at), None)
 
-    def is_over_limit(self, job_id: str) -> bool:
-        """Whether a job has more than `VERSIONS_KEPT` versions."""
-        return job_id in self._over_limit
+    def needs_pruning(self, job_id: str) -> bool:
+        """Whether an existing job's entry may change: it is empty, or over `VERSIONS_KEPT`."""
+        return job_id in self._over_limit or job_id not in self._newest
 
     def _packed(self, value: tuple[Job, ...]) -> tuple[Job, ...] | bytes | Stored:
         """Leave a single version decoded: as the newest one, it is in memory anyway."""

@@ -325,7 +325,7 @@ class ClusterState(OpenRuns):
         """Drop versions that are neither recent nor needed by an open run."""
         if job_id not in self.jobs_with_runs():
             self.versions.release(job_id)
-        if job_id not in self.jobs or self.versions.is_over_limit(job_id):
+        if job_id not in self.jobs or self.versions.needs_pruning(job_id):
             self._retain_versions(job_id, self.versions.get(job_id, ()))
 
     def _retain_versions(self, job_id: str, versions: tuple[Job, ...]) -> None:
