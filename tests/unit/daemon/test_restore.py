@@ -5,6 +5,7 @@ import json
 import socket
 
 import pytest
+from msgspec.structs import replace
 from sample_services import ADMIN, OPERATOR, Office, fast_directory
 from sample_workers import join, send_secret
 
@@ -12,7 +13,7 @@ from croncord.__main__ import main
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.unpack import check_backup
 from croncord.domain.audit import AuditFilter
-from croncord.domain.backup_format import MAGIC
+from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.errors import ConfigError, Forbidden
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
@@ -58,6 +59,21 @@ async def taken(path, *, output=True, secret=False, worker=False):
     file = path / "b.backup"
     file.write_bytes(b"".join(pieces))
     return file, state, done, running["id"]
+
+
+async def test_a_backup_can_hold_a_job_whose_versions_exceed_the_size_limit_of_a_frame(here):
+    office = await Office.open(here)
+    job = await office.job("large")
+    state = office.replica.state
+    first = state.jobs[job["id"]]
+    spec = replace(first.spec, script="#" * (BODY_BYTES_MAX // 10))
+    for version in range(2, 14):
+        state.put_version(replace(first, version=version, spec=spec))
+    pieces = [piece async for piece in await office.services.backup.begin(ADMIN, BackupOrder())]
+    await office.close()
+    (here / "b.backup").write_bytes(b"".join(pieces))
+    restored, _ = check_backup(here / "b.backup", lambda _share, _doing: None)
+    assert restored.versions.digest == state.versions.digest
 
 
 def restore(here, file, *words, name="m1"):
