@@ -50,7 +50,7 @@ SEED = 1
 ADMINS = tuple(f"admin-{number}" for number in range(50))
 VIEWERS = tuple(f"viewer-{number}" for number in range(50))
 """Viewer N is limited to the tag of team N % 5."""
-START_SECONDS = 600
+START_SECONDS = 1200
 
 _HISTORY = ("ledger", "logs")
 _INDEX = 1000
@@ -77,6 +77,11 @@ class YearOldCluster:
             runs = asyncio.run(write_history(first, sample_jobs(job_count, SEED), until))
             manifest.write_text(json.dumps({"jobs": job_count, "runs": runs, "until": until}))
         return cls(directory)
+
+    @property
+    def has_copies(self) -> bool:
+        """Whether all members have the history. They copy it from the first at their first start."""
+        return all((self.directory / name / part).exists() for name in NODES for part in _HISTORY)
 
     @cached_property
     def state(self) -> ClusterState:

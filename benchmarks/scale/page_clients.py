@@ -1,0 +1,134 @@
+"""Simulated users: clients that read as fast as they can, and browser tabs with live updates."""
+
+import asyncio
+import contextlib
+import json
+import random
+import time
+from collections import Counter
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any
+
+import aiohttp
+
+PULSE_SECONDS = 2.0
+PAGE_SECONDS = 9.0
+OLD_DELAY_SECONDS = 0.3
+"""Releases without `/live` refresh a page this long after any event."""
+
+
+class Browser:
+    """One signed-in user."""
+
+    def __init__(self, session: aiohttp.ClientSession, counts: Counter[str]) -> None:
+        self.session = session
+        self._counts = counts
+
+    async def get(self, path: str, headers: Mapping[str, str] | None = None) -> None:
+        """Read a response and count it by status. After a 503, wait for `Retry-After`."""
+        try:
+            async with self.session.get(path, headers=headers, allow_redirects=False) as response:
+                await response.read()
+        except aiohttp.ClientError:
+            self._counts["error"] += 1
+            await asyncio.sleep(1)
+            return
+        if path != "/pulse":
+            self._counts[str(response.status)] += 1
+        if response.status == 503:
+            await asyncio.sleep(int(response.headers.get("Retry-After", 1)))
+
+
+Behavior = Callable[[Browser], Coroutine[Any, Any, None]]
+
+
+def browse(url: str, users: Mapping[str, Behavior], seconds: float) -> Counter[str]:
+    """Run a behavior for each session cookie; returns the number of responses by status."""
+    counts: Counter[str] = Counter()
+
+    async def act(cookie: str, behavior: Behavior) -> None:
+        options: dict[str, Any] = {"headers": {"Cookie": cookie}, "auto_decompress": False}
+        async with aiohttp.ClientSession(url, **options) as session:
+            await behavior(Browser(session, counts))
+
+    async def act_all() -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds), asyncio.TaskGroup() as tasks:
+                for cookie, behavior in users.items():
+                    tasks.create_task(act(cookie, behavior))
+
+    asyncio.run(act_all())
+    return counts
+
+
+def reader(seed: str, job_names: Sequence[str]) -> Behavior:
+    """Return a client that sends its next request as soon as it has a response."""
+    rng = random.Random(seed)
+    weights = {
+        "/": 4,
+        "/jobs": 3,
+        "/runs": 3,
+        "/runs?state=failed": 1,
+        "/jobs/{job}": 4,
+        "/nodes": 1,
+        "/api/v1/jobs": 1,
+        "/api/v1/runs": 2,
+        "/api/v1/runs?job={job}": 1,
+    }
+
+    async def read(browser: Browser) -> None:
+        while True:
+            (path,) = rng.choices(list(weights), list(weights.values()))
+            await browser.get(path.format(job=rng.choice(job_names)))
+
+    return read
+
+
+async def overview_tab(browser: Browser) -> None:
+    """Keep an overview that is already loaded up to date, as `web/static/live.js` does."""
+    await _Tab(browser).run()
+
+
+class _Tab:
+    def __init__(self, browser: Browser) -> None:
+        self._browser = browser
+        self._is_wanted = asyncio.Event()
+        self._headers: dict[str, str] = {}
+        self._delay_seconds = 0.0
+        self._refreshed_at = self._answered_at = time.monotonic()
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            for work in (self._listen(), self._refresh(), self._pulse()):
+                tasks.create_task(work)
+
+    async def _listen(self) -> None:
+        stream = await self._browser.session.get("/live")
+        if stream.status == 404:
+            self._delay_seconds = OLD_DELAY_SECONDS
+            stream = await self._browser.session.get("/api/v1/events")
+        async with stream:
+            stream.raise_for_status()
+            async for line in stream.content:
+                if line.startswith(b"data:"):
+                    self._headers = {"X-Croncord-Index": str(json.loads(line[5:])["index"])}
+                    self._is_wanted.set()
+
+    async def _refresh(self) -> None:
+        while True:
+            await self._is_wanted.wait()
+            await asyncio.sleep(self._delay_seconds)
+            self._is_wanted.clear()
+            self._refreshed_at = time.monotonic()
+            await self._browser.get("/", {"X-Croncord-Live": "1", **self._headers})
+            self._answered_at = time.monotonic()
+
+    async def _pulse(self) -> None:
+        while True:
+            await asyncio.sleep(PULSE_SECONDS)
+            now = time.monotonic()
+            if now - self._refreshed_at > PAGE_SECONDS:
+                self._headers = {}
+                self._is_wanted.set()
+            elif self._delay_seconds or now - self._answered_at > PULSE_SECONDS / 2:
+                await self._browser.get("/pulse", {"X-Croncord-Live": "1"})
