@@ -345,6 +345,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
 RULES: MappingProxyType[Reason, str] = MappingProxyType(
     {
         Reason.OVERLAP: "overlap",
+        Reason.CLUSTER_DELAY: "cluster delay",
         Reason.PAUSED: "paused",
         Reason.CLUSTER_PAUSED: "cluster pause",
         Reason.CALENDAR: "calendars",

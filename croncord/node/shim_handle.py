@@ -58,9 +58,9 @@ class ShimHandle:
         if self.process() is None:
             return None
         started_ms = (rundir.read_json(str(self._directory), rundir.MAIN) or {}).get("started_ms")
-        # The script may have removed or changed the file.
-        is_known = isinstance(started_ms, int) and 0 < started_ms <= time.time() * 1000
-        return time.monotonic() - (time.time() - started_ms / 1000 if is_known else 0.0)
+        if not isinstance(started_ms, int) or not 0 < started_ms <= time.time() * 1000:
+            return time.monotonic()  # the script may have removed or changed the file
+        return time.monotonic() - (time.time() - started_ms / 1000)
 
     def process(self) -> Process | None:
         """Return the shim's process while it lives."""

@@ -137,9 +137,10 @@ class MetricsService:
             lag,
         )
         yield gauge(
-            "croncord_delayed_minutes",
-            f"Number of the last {WINDOW_MINUTES} minutes in which the cluster's own delay skipped a scheduled run or started one more than {LATE_START_SECONDS} seconds late",
-            len(self._state_client.state.cluster_delays.recent(self._state_client.now())),
+            "croncord_delayed_ratio",
+            f"Share of the last {WINDOW_MINUTES} minutes in which the cluster's own delay skipped a scheduled run or started one more than {LATE_START_SECONDS} seconds late",
+            len(self._state_client.state.cluster_delays.recent(self._state_client.now()))
+            / WINDOW_MINUTES,
         )
 
 

@@ -51,10 +51,10 @@ groups:
           summary: A run was due {{ $value | humanizeDuration }} ago, but the leader has not scheduled it
 
       - alert: CronCordDelayingRuns
-        expr: max by (job) (croncord_delayed_minutes) >= 3
+        expr: max by (job) (croncord_delayed_ratio) >= 0.3
         labels: {severity: warning}
         annotations:
-          summary: The cluster delayed or skipped scheduled runs in {{ $value }} of the last 10 minutes
+          summary: The cluster delayed or skipped scheduled runs in {{ $value | humanizePercentage }} of the last 10 minutes
 
       - alert: CronCordTickMissed
         expr: >-

@@ -101,14 +101,14 @@ tests:
   # A failover delays runs in two minutes; later the delay lasts.
   - interval: 1m
     input_series:
-      - {series: 'croncord_delayed_minutes{job="c", instance="a"}', values: 2x9 4x10}
+      - {series: 'croncord_delayed_ratio{job="c", instance="a"}', values: 0.2x9 0.4x10}
     alert_rule_test:
       - {alertname: CronCordDelayingRuns, eval_time: 5m, exp_alerts: []}
       - alertname: CronCordDelayingRuns
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: c}
-            exp_annotations: {summary: The cluster delayed or skipped scheduled runs in 4 of the last 10 minutes}
+            exp_annotations: {summary: The cluster delayed or skipped scheduled runs in 40% of the last 10 minutes}
 
   # One of two clusters is unreachable.
   - interval: 1m

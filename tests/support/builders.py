@@ -56,6 +56,21 @@ def vitals(name: str, at: datetime) -> Vitals:
     )
 
 
+def running_scripts(state: ClusterState, now: datetime) -> dict[str, RunningScripts]:
+    """Return the reports of nodes that start each script as soon as they may."""
+    return {
+        name: RunningScripts(
+            at=now,
+            seconds={
+                run.id: (now - max(run.due_at, run.claimed_at)).total_seconds()
+                for run in state.runs_of_node(name)
+                if run.claimed_at is not None and run.due_at <= now
+            },
+        )
+        for name in state.nodes_with_runs()
+    }
+
+
 class Cluster:
     """A state, a clock and the planner: what the leader does, without any machine."""
 
@@ -118,27 +133,13 @@ class Cluster:
             pressed=self.pressed,
             holding_cpu=self.holding_cpu,
             members_of_workers=self.members_of_workers,
-            scripts=self.running_scripts() if self.scripts is None else self.scripts,
+            scripts=running_scripts(self.state, self.now) if self.scripts is None else self.scripts,
             led_since=self.led_since,
             passed_over=self.passed_over,
             knows_time=self.knows_time,
             set_back_at=self.set_back_at,
             node_waits=self.node_waits,
         )
-
-    def running_scripts(self) -> dict[str, RunningScripts]:
-        """Return the reports of nodes that start each script as soon as they may."""
-        return {
-            name: RunningScripts(
-                at=self.now,
-                seconds={
-                    run.id: (self.now - max(run.due_at, run.claimed_at)).total_seconds()
-                    for run in self.state.runs_of_node(name)
-                    if run.claimed_at is not None and run.due_at <= self.now
-                },
-            )
-            for name in self.state.nodes_with_runs()
-        }
 
     def decide(self) -> Plan:
         """Plan and apply until nothing is left to decide; returns the last plan."""

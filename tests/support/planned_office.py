@@ -2,7 +2,7 @@
 
 from contextlib import asynccontextmanager
 
-from builders import NOON
+from builders import NOON, running_scripts
 from sample_services import ADMIN, Office, fast_directory
 
 from croncord.clock import ManualClock
@@ -38,7 +38,13 @@ class PlannedOffice(Office):
     def _facts(self):
         silent_seconds = dict.fromkeys(self.state.nodes, 0.0)
         now, term = self.clock.now(), self.state.term
-        return PlannerInput(now=now, term=term, leader="n1", silent_seconds=silent_seconds)
+        return PlannerInput(
+            now=now,
+            term=term,
+            leader="n1",
+            silent_seconds=silent_seconds,
+            scripts=running_scripts(self.state, now),
+        )
 
     async def wait(self, seconds):
         await self.clock.advance(seconds)

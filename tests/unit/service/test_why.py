@@ -131,6 +131,14 @@ async def test_overlap_names_the_run_that_was_in_hand():
     assert f"run {run.id} was still active" in told["summary"]
 
 
+async def test_cluster_delay_says_what_was_late():
+    cluster, run = launched()
+    cluster.scripts = {}
+    cluster.run_until(at(151))
+    told = await reason_told(cluster, "cluster_delay", "cluster delay", at(120))
+    assert f"run {run.id} had no result from node {run.node} yet" in told["summary"]
+
+
 async def test_paused_tells_who_paused():
     cluster = Inquiry()
     job = cluster.add_job()
