@@ -21,7 +21,7 @@ from croncord.cli.reach import may_edit
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.job_schema import file_schema, job_schema
-from croncord.errors import Forbidden
+from croncord.errors import Forbidden, Invalid
 from croncord.importing.plan import JobChange, in_saving_order, likely_renames, plan
 
 _MARKS = {
@@ -93,9 +93,20 @@ def show_schema(args: argparse.Namespace) -> int:
 
 async def export_jobs(client: Client, args: argparse.Namespace) -> None:
     """Print definitions that `apply` reads back."""
-    names = args.jobs or [job["name"] for job in await client.items(path_of("jobs"))]
-    jobs = [await client.get(path_of("jobs", name)) for name in names]
+    jobs = await (_named_jobs(client, args.jobs) if args.jobs else _all_jobs(client))
     say_bytes(write_jobs(jobs, as_json=args.json).encode())
+
+
+async def _named_jobs(client: Client, names: Sequence[str]) -> list[dict[str, Any]]:
+    return [await client.get(path_of("jobs", name)) for name in names]
+
+
+async def _all_jobs(client: Client) -> list[dict[str, Any]]:
+    try:
+        return await client.items(path_of("jobs"), {"scripts": "true"})
+    except Invalid:  # nodes of earlier releases do not list scripts
+        listed = await client.items(path_of("jobs"))
+        return await _named_jobs(client, [job["name"] for job in listed])
 
 
 async def apply_jobs(client: Client, args: argparse.Namespace) -> int:

@@ -45,13 +45,17 @@ def compare(
     home: Home,
     current: Jobs,
     folders: Iterable[str] = (),
+    *,
+    candidates: Iterable[Mapping[str, Any]] | None = None,
 ) -> list[Stale]:
     """Note with each line what importing it does to the cluster; returns the jobs without a line.
 
     Crontabs of these `folders` that are not there are gone. Of a job that keeps its script the new
-    definition has the digest only.
+    definition has the digest only. `candidates` are those of `current` that may come from the
+    crontabs; by default all.
     """
-    known, taken = JobsOfCrontabs(current.values(), home), set(current)
+    known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
+    taken = set(current)
     stale = []
     for crontab in crontabs:
         lines = {item.number: item for item in items if item.crontab is crontab}

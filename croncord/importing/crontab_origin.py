@@ -131,6 +131,13 @@ def is_imported(job: Mapping[str, Any]) -> bool:
     return bool(is_told) or str(job["description"]).startswith("From ")
 
 
+def may_come_from(spec: JobSpec, source: str) -> bool:
+    """Whether `JobsOfCrontabs` can attribute a job to the crontab that jobs call `source`."""
+    if spec.origin.crontab:
+        return spec.origin.crontab == source
+    return _DESCRIBED.fullmatch(spec.description) is not None
+
+
 class JobsOfCrontabs:
     """The jobs of a cluster, by the crontabs that they came from."""
 

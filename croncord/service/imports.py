@@ -31,6 +31,7 @@ from croncord.pacing import paced
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service.caller import Caller
+from croncord.service.existing_jobs import ExistingJobs
 from croncord.service.idempotency import handling_repetition
 from croncord.service.job_check import JobChanges
 from croncord.service.jobs import JobService
@@ -166,7 +167,7 @@ class _Item:
 class Around:
     """What the text is compared with."""
 
-    jobs: Mapping[str, dict[str, Any]]
+    jobs: ExistingJobs
     level: int
     now: datetime
 
@@ -190,7 +191,10 @@ class ImportService:
             raise Invalid([FieldError("node", f"node {wish.node[:128]!r} not found")])
         zone_info(wish.timezone)
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
-            around = Around(await self._current(caller), state.level, self._state_client.now())
+            state = self._state_client.state
+            around = Around(
+                await ExistingJobs.read(state, caller), state.level, self._state_client.now()
+            )
             kind, read_as, items = await asyncio.to_thread(read_text, wish, around)
         async for item in paced(items):
             self._complete(item, wish)
@@ -200,9 +204,6 @@ class ImportService:
                 await self._make(caller, items, wish.jobs)
         shown = [self._view(item) async for item in paced(items)]
         return ImportAnswer(kind=kind, read_as=read_as, items=shown)
-
-    async def _current(self, caller: Caller) -> dict[str, dict[str, Any]]:
-        return {job["name"]: job async for job in self._jobs.all(caller)}
 
     def _complete(self, item: _Item, wish: ImportWish) -> None:
         """Add what the request says about all new jobs, and the script that a job keeps."""
@@ -334,7 +335,8 @@ def _crontab(
         for line in lines:
             if line.spec and isinstance(line.line, Entry):
                 line.spec = as_0_1(line.spec, crontab.path, line.line)
-    stale = compare_crontabs([crontab], lines, home, around.jobs)
+    candidates = around.jobs.of_crontab(home.name(crontab))
+    stale = compare_crontabs([crontab], lines, home, around.jobs, candidates=candidates)
     items = [_line(line) for line in lines]
     for job in stale:
         notes = [job.doubt or "the job's line is no longer in the crontab"]
@@ -368,7 +370,8 @@ def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iter
         item = _Item(job.label, "", job.spec, job.refusal, job.remarks, old=job.old)
         item.change, item.version = job.change, job.version
         if job.spec and job.change == "update":
-            item.differences = plan([job.spec], around.jobs, prune=False)[0].differences
+            [change] = plan([job.spec], around.jobs.named(job.spec.name), prune=False)
+            item.differences = change.differences
         yield item
 
 
@@ -407,6 +410,6 @@ def _take_file(
         item.refusal = "another job in this file has the same name"
         return
     taken.add(spec.name)
-    [change] = plan([spec], around.jobs, prune=False)
+    [change] = plan([spec], around.jobs.named(spec.name), prune=False)
     item.spec, item.change, item.version = change.spec, change.kind, change.version
     item.differences = change.differences

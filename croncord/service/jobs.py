@@ -2,9 +2,10 @@
 
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import accumulate
 from typing import Any
 
 from croncord.domain.credentials import Token
@@ -21,7 +22,7 @@ from croncord.domain.validation import (
 )
 from croncord.domain.written_fields import expand_short_forms
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
-from croncord.pacing import paced
+from croncord.pacing import checkpoint, paced
 from croncord.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.security_policy import SecurityPolicy
@@ -32,9 +33,10 @@ from croncord.service.given_files import Files, GivenFilesService
 from croncord.service.hidden_jobs import job_in_reach
 from croncord.service.idempotency import handling_repetition
 from croncord.service.job_check import JobCheck, SyntaxCheck
-from croncord.service.job_order import SORTS, follow, is_kept, sort_key
+from croncord.service.job_filter import JobFilter
+from croncord.service.job_order import SORTS, Entry, follow, is_kept, sort_key
 from croncord.service.job_saving import delete_job, save_job
-from croncord.service.lookup import find_job, seen_jobs
+from croncord.service.lookup import find_job, seen_jobs, sees
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
@@ -74,7 +76,8 @@ def merge_patch(target: Any, patch: Any) -> Any:
 
 
 PREVIEW_MAX = 100
-SEARCHED_SCRIPT_CHARACTERS = 4096
+PAGE_SCRIPT_CHARACTERS = 2 * 2**20
+_BATCH = 50
 JOB_STATES = tuple(dict.fromkeys(("paused", "running", "waiting", *map(str, RunState))))
 
 
@@ -118,17 +121,19 @@ class JobService:
         sort: str = "name",
         limit: int = 100,
         cursor: str = "",
+        with_scripts: bool = False,
         stale: bool = False,
     ) -> Json:
-        """Return a page of jobs without their scripts: `{items, next_cursor, total, states}`.
+        """Return a page of jobs: `{items, next_cursor, total, states}`.
 
         All words of `q` must occur in name, description, owner, tags, schedule, time zone or the
         beginning of the script. A job must have every `tag`, be allowed on every `node`, and be in
         any `state`. `sort` may begin with `-`.
-        `states` counts the jobs that all but `state` would keep, by state.
+        `states` counts the jobs that all but `state` would keep, by state. A page `with_scripts`
+        ends early if the scripts are long.
         """
         caller.require("viewer")
-        tags, wanted_states = set(values_of(tag)), values_of(state)
+        tags, wanted_states = frozenset(values_of(tag)), values_of(state)
         if unknown := [it for it in wanted_states if it not in JOB_STATES]:
             raise _not_one_of("state", unknown[0], JOB_STATES)
         key = sort.removeprefix("-")
@@ -138,44 +143,52 @@ class JobService:
         if unknown := [it for it in values_of(node) if it not in agreed.nodes]:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
         nodes = [agreed.nodes[name] for name in values_of(node)]
-        words = q.lower().split()
-        is_filtered = words or tags or wanted_states or nodes or paused is not None
-        if is_kept(agreed, key) and not (is_filtered or caller.is_limited):
-            ahead = partial(follow, agreed, sort)
-            shown, next_cursor = page_in_order(ahead, limit=limit, cursor=cursor)
+        wanted = JobFilter(q.lower().split(), tags, nodes, paused)
+        if is_kept(agreed, key) and wanted.is_empty and not (wanted_states or caller.is_limited):
+            paging = partial(page_in_order, partial(follow, agreed, sort), cursor=cursor)
             total, by_state = len(agreed.jobs), count_states(agreed)
         else:
-            states = JobStates(agreed)
-            alike = [
-                (states.of(job), job)
-                for job in seen_jobs(agreed, caller)
-                if (not tags or tags.issubset(job.spec.tags))
-                and (not nodes or all(may_run(job, on) for on in nodes))
-                and paused in (None, job.spec.paused)
-                and (not words or _has_words(job.spec, words))
-            ]
-            found = [
-                job for its_state, job in alike if not wanted_states or its_state in wanted_states
-            ]
-            entries = ((sort_key(job, key, agreed, self._open_ticks), job.id, job) for job in found)
-            shown, next_cursor = page(
-                entries, descending=sort.startswith("-"), limit=limit, cursor=cursor
-            )
-            total, by_state = len(found), dict(Counter(its_state for its_state, _ in alike))
-        return {
-            "items": [self._list_item(caller, job, agreed) async for job in paced(shown)],
-            "next_cursor": next_cursor,
-            "total": total,
-            "states": by_state,
-        }
+            entries, by_state = await self._search(agreed, caller, wanted, wanted_states, key)
+            paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
+            total = len(entries)
+        shown, next_cursor = paging(limit=limit)
+        if with_scripts and (fitting := _within_script_limit(shown)) < len(shown):
+            shown, next_cursor = paging(limit=fitting)
+        items = [
+            self._list_item(caller, job, agreed)
+            | ({"script": job.spec.script} if with_scripts else {})
+            async for job in paced(shown)
+        ]
+        return {"items": items, "next_cursor": next_cursor, "total": total, "states": by_state}
 
-    async def all(self, caller: Caller) -> AsyncIterator[Json]:
-        """Yield all jobs that the caller may see as `list` returns them, by name."""
+    async def _search(
+        self,
+        state: ClusterState,
+        caller: Caller,
+        wanted: JobFilter,
+        wanted_states: Collection[str],
+        sort: str,
+    ) -> tuple[Sequence[Entry], dict[str, int]]:
+        """Return the jobs that match, and by state the number of those that match `wanted`."""
+        jobs, states = [*seen_jobs(state, caller)], JobStates(state)
+        entries: list[Entry] = []
+        by_state: Counter[str] = Counter()
+        for start in range(0, len(jobs), _BATCH):
+            for job in wanted.matching(jobs[start : start + _BATCH]):
+                its_state = states.of(job)
+                by_state[its_state] += 1
+                if not wanted_states or its_state in wanted_states:
+                    entries.append((sort_key(job, sort, state, self._open_ticks), job.id, job))
+            await checkpoint()
+        return entries, dict(by_state)
+
+    async def selected(self, caller: Caller, job_ids: Collection[str]) -> Rows:
+        """Return those of the jobs that the caller may see as `list` returns them, by name."""
         caller.require("viewer")
         agreed = await self._state_client.read()
-        jobs = sorted(seen_jobs(agreed, caller), key=lambda job: job.name)
-        async for job in paced(jobs):
-            yield self._list_item(caller, job, agreed)
+        found = (agreed.jobs.get(job_id) for job_id in {*job_ids})
+        jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
+        return [self._list_item(caller, job, agreed) async for job in paced(jobs)]
 
     def _list_item(self, caller: Caller, job: Job, state: ClusterState) -> Json:
         facts = facts_json(job, state, next_run=self._open_ticks.next(state, job))
@@ -422,11 +435,10 @@ class JobService:
         return spec_json(job_in_reach(state, caller, job).spec) | facts
 
 
-def _has_words(spec: JobSpec, words: Iterable[str]) -> bool:
-    script = spec.script[:SEARCHED_SCRIPT_CHARACTERS]
-    facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
-    text = "\n".join((*facts, script)).lower()
-    return all(word in text for word in words)
+def _within_script_limit(jobs: Sequence[Job]) -> int:
+    """Return how many of the first jobs fit on a page with their scripts; at least one."""
+    totals = accumulate(len(job.spec.script) for job in jobs)
+    return max(1, sum(total <= PAGE_SCRIPT_CHARACTERS for total in totals))
 
 
 def _not_one_of(field: str, value: str, allowed: Iterable[str]) -> Invalid:

@@ -42,6 +42,7 @@ with _instrumented:
     from croncord.schedule.check import check_schedule
     from croncord.schedule.explain import explain
     from croncord.service import calendar_worker
+    from croncord.service.existing_jobs import ExistingJobs
     from croncord.service.imports import Around, ImportWish, read_text
     from croncord.state import commands
     from croncord.state.apply import apply
@@ -141,7 +142,7 @@ def job_file(data: bytes) -> None:
 
 def imported_text(data: bytes) -> None:
     text = data.decode(errors="replace")
-    read_text(ImportWish(text=text, user="ada"), Around({}, 2, NOW))
+    read_text(ImportWish(text=text, user="ada"), Around(ExistingJobs({}, {}), 2, NOW))
 
 
 def typed_text(data: bytes) -> None:

@@ -35,6 +35,8 @@ class JobsQuery(ReadQuery, frozen=True, kw_only=True):
     node: tuple[str, ...] = ()
     """Jobs that may run on each of these nodes."""
     paused: bool | None = None
+    scripts: bool = False
+    """Include each job's `script`. A page then ends early if its scripts exceed 2 MiB."""
     sort: str = "name"
     """`name`, `next_run`, `last_run` or `updated_at`; with `-` in front the other way round."""
     limit: int = 100
@@ -80,6 +82,7 @@ async def list_jobs(call: Call[JobsQuery]) -> web.Response:
         sort=query.sort,
         limit=query.limit,
         cursor=query.cursor,
+        with_scripts=query.scripts,
         stale=bool(query.stale),
     )
     return json_answer(page)

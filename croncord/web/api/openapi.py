@@ -1,5 +1,6 @@
 """`/api/v1/openapi.json`: this interface, made from the endpoints' table and our own types."""
 
+import asyncio
 import re
 import typing
 from collections.abc import Iterable, Sequence
@@ -26,7 +27,7 @@ def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
     """Return the endpoint that publishes the others and itself."""
 
     async def openapi(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # as all handlers
-        return json_answer(published())
+        return json_answer(await asyncio.to_thread(published))
 
     @cache
     def published() -> Json:
@@ -53,7 +54,7 @@ def describe(endpoints: Sequence[Endpoint]) -> Json:
     required = [*spec["required"], *facts["required"]]
     components["JobAnswer"] = {
         "title": "Job",
-        "description": "A job's definition and status. Job lists omit `script`.",
+        "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
         "type": "object",
         "properties": spec["properties"] | facts["properties"],
         "required": [name for name in required if name != "script"],

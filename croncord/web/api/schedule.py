@@ -1,5 +1,6 @@
 """`/api/v1/schedule`."""
 
+import asyncio
 from datetime import datetime
 
 from aiohttp import web
@@ -22,8 +23,14 @@ class PreviewQuery(Value, frozen=True, kw_only=True):
 async def preview(call: Call[PreviewQuery]) -> web.Response:
     """GET /schedule/preview."""
     query = call.query
-    told = call.services.jobs.preview(
-        query.expr, query.tz, after=query.after, n=query.n, dst=query.dst
+    # The first look at a time zone's distant years takes long.
+    told = await asyncio.to_thread(
+        call.services.jobs.preview,
+        query.expr,
+        query.tz,
+        after=query.after,
+        n=query.n,
+        dst=query.dst,
     )
     return json_answer(told)
 

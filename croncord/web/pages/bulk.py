@@ -1,12 +1,13 @@
 """One action for many jobs: those ticked, or all that a filter finds. Asks first, tells each result."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
 from croncord.errors import CronCordError
+from croncord.pacing import paced
 from croncord.service import Caller
 from croncord.service.jobs import JobService
 from croncord.web import auth
@@ -142,35 +143,33 @@ class BulkPages:
         self, caller: Caller, search: JobSearch | None, ids: list[str]
     ) -> tuple[list[Json], int]:
         """Return the jobs, the filter asked anew, and how many it found."""
-        wanted = dict.fromkeys(ids)
+        jobs = self._frame.services.jobs
+        if search is None:
+            selected = await jobs.selected(caller, ids)
+            return selected, len(selected)
         found: list[Json] = []
         cursor, total = "", 0
-        filters = search.arguments() if search is not None else {}
-        if search is None and not wanted:
-            return [], 0
         while len(found) < JOBS_MAX:
-            page = await self._frame.services.jobs.list(
-                caller, **filters, limit=_PAGE, cursor=cursor
-            )
-            items: Iterable[Json] = page["items"]
-            found += [job for job in items if search is not None or job["id"] in wanted]
+            page = await jobs.list(caller, **search.arguments(), limit=_PAGE, cursor=cursor)
+            found += page["items"]
             total, cursor = page["total"], page["next_cursor"] or ""
             if not cursor:
                 break
-        return found[:JOBS_MAX], total if search is not None else len(found)
+        return found[:JOBS_MAX], total
 
     async def _do(self, caller: Caller, action: Action, jobs: list[Json]) -> list[Outcome]:
-        gate = asyncio.Semaphore(_AT_ONCE)
+        outcomes = [Outcome(job["name"], job["id"], "") for job in jobs]
+        remaining = enumerate(jobs)
 
-        async def one(job: Json) -> Outcome:
-            async with gate:
+        async def work() -> None:
+            async for index, job in paced(remaining):
                 try:
                     await action.do(self._frame.services.jobs, caller, job)
                 except CronCordError as error:
-                    return Outcome(job["name"], job["id"], sentence(error.message))
-            return Outcome(job["name"], job["id"], "")
+                    outcomes[index] = Outcome(job["name"], job["id"], sentence(error.message))
 
-        return list(await asyncio.gather(*(one(job) for job in jobs)))
+        await asyncio.gather(*(work() for _ in range(_AT_ONCE)))
+        return outcomes
 
 
 def _search_fields(post: Mapping[str, Any]) -> list[tuple[str, str]]:
