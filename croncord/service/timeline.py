@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 
 from croncord.domain.credentials import Grant
 from croncord.domain.preview import iso_utc
+from croncord.pacing import checkpoint
 from croncord.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, seen_jobs
@@ -27,7 +28,7 @@ FRESH_SECONDS = (5.0, 60.0)
 """How long a count is good, at least and at most; between them a hundred times what it took."""
 PAST_HOURS = 12
 STEP_MINUTES = 30
-_ROWS_MAX, _ROWS_AT_ONCE = 20_000, 250
+_ROWS_AT_ONCE = 250
 _REACHES_MAX = 50
 
 T = TypeVar("T")
@@ -81,7 +82,7 @@ class TimelineService:
     async def past(self, caller: Caller) -> Json:
         """Return `{since, step_minutes, steps, is_partial}`: final rows of twelve hours by state.
 
-        Each of `steps` is `{at, states: {state: count}}`. Partial when there were more than 20,000.
+        Each of `steps` is `{at, states: {state: count}}`. `is_partial` is always false.
         """
         caller.require("viewer")
         return await self._of(caller)[0].get()
@@ -126,28 +127,26 @@ class TimelineService:
         end = _floor(now, STEP_MINUTES) + step
         since = end - timedelta(hours=PAST_HOURS)
         counts: list[Counter[str]] = [Counter() for _ in range(PAST_HOURS * 60 // STEP_MINUTES)]
-        before, seen = "", 0
+        before = ""
         job_ids = job_ids_in_reach(self._state_client.state, caller)
-        while seen < _ROWS_MAX:
+        while True:
             where = RunFilter(since=since, until=end, job_ids=job_ids)
             rows = self._ledger.page(where, limit=_ROWS_AT_ONCE, before=before)
             for row in rows:
                 counts[(row.nominal_time - since) // step][str(row.state)] += 1
-            seen += len(rows)
             if len(rows) < _ROWS_AT_ONCE:
                 break
             before = rows[-1].id
-            await asyncio.sleep(0)
+            await checkpoint()
         steps = [
             {"at": iso_utc(since + index * step), "states": dict(count)}
             for index, count in enumerate(counts)
         ]
-        is_partial = seen >= _ROWS_MAX
         return {
             "since": iso_utc(since),
             "step_minutes": STEP_MINUTES,
             "steps": steps,
-            "is_partial": is_partial,
+            "is_partial": False,
         }
 
     async def _count_ahead(self, caller: Caller) -> Json:

@@ -192,7 +192,7 @@ class TimelineStep(View, frozen=True, kw_only=True):
 class PastAnswer(View, frozen=True, kw_only=True):
     """Run results of the last 12 hours, grouped into intervals.
 
-    `is_partial` is true if there were too many runs to count them all.
+    `is_partial` is always false, because all runs are counted.
     """
 
     since: Time
