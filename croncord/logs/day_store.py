@@ -11,7 +11,7 @@ import zlib
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import ClassVar, Final, Generic, Self, TypeVar
 
@@ -96,8 +96,8 @@ class DayStore(ABC, Generic[Row]):
     def rows(self, first: bytes, last: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return keys and packed rows on disk, oldest first, from `first` to below `last`."""
         with self._store.read() as reading:
-            found = islice(reading.from_key(self.TABLE, first), limit)
-            return [(key, value) for key, value in found if key < last]
+            found = takewhile(lambda item: item[0] < last, reading.from_key(self.TABLE, first))
+            return list(islice(found, limit))
 
     @staticmethod
     @abstractmethod

@@ -11,8 +11,10 @@ day that only some jobs keep, the others' outputs are deleted one by one.
 Everything is done in small bites between which writers go on.
 """
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
@@ -33,6 +35,8 @@ from croncord.ports import LogKey, RunFilter
 
 PASS_SECONDS: Final = 60.0
 JOBS_AT_ONCE: Final = 200
+FLUSH_SECONDS: Final = 1.0
+"""How long a pass waits for unwritten records. A full disk needs the pass before it can write them."""
 SOON: Final = timedelta(minutes=15)
 """Rows of later times are not counted: a clock that is ahead makes thousands, and they would push out
 what really ran before they are taken back."""
@@ -72,11 +76,9 @@ class Retention:
         self._applied: Wishes | None = None
         """The jobs' settings at the last pass; None before the first one."""
         self._unchecked: set[str] = set()
-        """Jobs that may exceed their limits on runs and bytes."""
-        self._aged: dict[str, datetime] = {}
-        """Up to when each job's rows were deleted for their age."""
+        """Jobs with new records or settings that no pass has handled yet."""
         self._aged_by: tuple[object, ...] = ()
-        """The settings and dates from which `_aged` was computed."""
+        """The settings and dates with which the age of every job's records was last checked."""
 
     async def run(self) -> None:
         """Look again and again; cancel to stop."""
@@ -90,6 +92,10 @@ class Retention:
 
     async def apply(self) -> None:
         """Delete all that is not to be kept. Raises StoreError."""
+        with suppress(TimeoutError, StoreError):
+            async with asyncio.timeout(FLUSH_SECONDS):
+                await self._ledger.flush()
+        self._unchecked |= self._ledger.take_changed_jobs()
         settings = self._wishes()
         oldest = self._oldest(settings)
         await self._by_age(oldest)
@@ -134,21 +140,18 @@ class Retention:
         now, needed = self._clock.now(), self._needed_since()
         default = oldest_kept(now, self._keep.days)
         inputs = (settings, longest, needed, default)
+        jobs = {*self._unchecked}
         if inputs != self._aged_by:
-            jobs: Iterable[str] = settings
+            jobs.update(settings)
             if longest < default:
-                jobs = await self._local.in_thread(self._ledger.job_ids)
-            aged = {}
-            async for job_id in paced(jobs):
-                oldest = min(needed, oldest_kept(now, self._keep.of(settings.get(job_id)).days))
-                if oldest <= longest:
-                    continue
-                if self._aged.get(job_id) != oldest:
-                    where = RunFilter(job_id=job_id, until=oldest)
-                    while rows := self._ledger.page(where, limit=_AT_ONCE):
-                        await self._delete(rows)
-                aged[job_id] = oldest
-            self._aged, self._aged_by = aged, inputs
+                jobs.update(await self._local.in_thread(self._ledger.job_ids))
+        async for job_id in paced(jobs):
+            oldest = min(needed, oldest_kept(now, self._keep.of(settings.get(job_id)).days))
+            if oldest > longest:
+                where = RunFilter(job_id=job_id, until=oldest)
+                while rows := self._ledger.page(where, limit=_AT_ONCE):
+                    await self._delete(rows)
+        self._aged_by = inputs
         await self._drop_empty_days(min(needed, default))
 
     async def _drop_empty_days(self, before: datetime) -> None:
@@ -171,7 +174,6 @@ class Retention:
 
     async def _by_job(self, settings: Wishes) -> None:
         """Apply the limits on runs and bytes to the jobs whose records or settings changed."""
-        self._unchecked |= self._ledger.take_changed_jobs()
         if self._applied is None:
             self._unchecked.update(await self._local.in_thread(self._ledger.job_ids))
         else:

@@ -1,28 +1,42 @@
-"""The scrub: everything stored is read through, slowly, again and again.
+"""The scrub: reads stored logs and run records to find corruption that no reader has met.
 
-The reading is done in a process of its own, one day at a time, newest first; see
-`croncord.logs.check`. Damaged outputs are noted, which makes them be fetched again; a day whose file
-is broken is set aside. A day that is lost between two passes starts the next one at once.
+Logs are read in a separate process, one day at a time, newest first; see `croncord.logs.check`. A
+corrupted log is noted, so that it is fetched again. A day whose file is broken is set aside.
+
+A pass reads the newest days and a share of the others. The clock selects the share, so restarts
+neither repeat nor postpone it. All logs are read at once only after a file was lost.
 """
 
 import asyncio
 import logging
 from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import Iterable
 from contextlib import suppress
+from datetime import date
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from croncord.clock import Clock, SystemClock
 from croncord.errors import StoreError
 from croncord.logs.check import OUTPUT
+from croncord.logs.days import DAMAGED
 from croncord.logs.keys import day_of, day_start, unpack
+from croncord.logs.ledger import RunLedger
 from croncord.logs.local import LocalLogs
 from croncord.logs.soundness import CHECK, shows_damage
+from croncord.logs.start_check import NEWEST_DAYS
 
 FIRST_PAUSE_SECONDS: Final = 5.0
 """After the start, which has enough to do."""
 PAUSE_SECONDS: Final = 6 * 3600.0
 """Between two passes."""
+OFFSET_SECONDS: Final = 22 * 60.0
+"""Passes begin so long after the full hour, at which many jobs are due."""
+SHARES: Final = 28
+"""So many passes, one week, read everything."""
+SMALL_INDEX_LOGS: Final = 100_000
+"""An index with at most so many logs is cheap enough to read at startup and in every pass."""
 
 _INDEX = "index"
 _log = logging.getLogger(__name__)
@@ -34,13 +48,15 @@ class Scrub:
     def __init__(
         self,
         local: LocalLogs,
+        ledger: RunLedger | None = None,
         *,
+        clock: Clock | None = None,
         first_pause_seconds: float = FIRST_PAUSE_SECONDS,
-        pause_seconds: float = PAUSE_SECONDS,
     ) -> None:
         self._local = local
+        self._ledger = ledger
+        self._clock = clock or SystemClock()
         self._first_pause_seconds = first_pause_seconds
-        self._pause_seconds = pause_seconds
 
     async def run(self) -> None:
         """Scrub for ever; cancel to stop."""
@@ -48,26 +64,57 @@ class Scrub:
         days.on_loss = partial(asyncio.get_running_loop().call_soon_threadsafe, lost.set)
         try:
             await asyncio.sleep(self._first_pause_seconds)
+            work = self.scrub if lost.is_set() else self.scrub_at_startup
             while True:
                 lost.clear()
                 try:
-                    await self.scrub()
+                    await work()
                 except (StoreError, OSError) as error:
-                    # Nothing is known to be wrong; the next pass looks again.
+                    # Nothing is known to be wrong; a later pass looks again.
                     _log.warning("the integrity check of stored logs failed to complete: %s", error)
+                now = self._clock.now().timestamp() - OFFSET_SECONDS
+                number, elapsed = divmod(now, PAUSE_SECONDS)
+                work = partial(self.scrub_share, int(number + 1) % SHARES)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self._pause_seconds):
+                    async with asyncio.timeout(PAUSE_SECONDS - elapsed):
                         await lost.wait()
+                    work = self.scrub
         finally:
             days.on_loss = lambda: None
 
     async def scrub(self) -> None:
-        """Read everything once. Raises StoreError when the index cannot be read, and OSError."""
-        root = self._local.disk.root
-        if await _read_through("structure", root / _INDEX) is None:
+        """Read all logs. Raises StoreError when the index cannot be read, and OSError."""
+        if await self._is_index_intact():
+            await self._read_logs(await self._days())
+
+    async def scrub_at_startup(self) -> None:
+        """Read all logs if a file was set aside, else the newest of a small store. Raises as `scrub`."""
+        if any(self._local.disk.root.glob(f"{DAMAGED}*")):
+            await self.scrub()
+        elif self._is_small() and await self._is_index_intact():
+            await self._read_logs((await self._days())[:NEWEST_DAYS])
+
+    async def scrub_share(self, share: int) -> None:
+        """Read the logs and run records of the newest days and of one share. Raises as `scrub`."""
+        reads_index = share == 0 or self._is_small()
+        if not reads_index or await self._is_index_intact():
+            await self._read_logs(_due(await self._days(), share))
+        if self._ledger is not None:
+            for day in _due(await self._ledger.days(), share):
+                await self._ledger.verify(day)
+
+    def _is_small(self) -> bool:
+        return self._local.count_whole() <= SMALL_INDEX_LOGS
+
+    async def _is_index_intact(self) -> bool:
+        is_intact = await _read_through("structure", self._local.disk.root / _INDEX) is not None
+        if not is_intact:
             _log.error("the index of run logs is corrupted; restart this node to rebuild it")
-            return
-        for day in await self._days():
+        return is_intact
+
+    async def _read_logs(self, days: Iterable[str]) -> None:
+        root = self._local.disk.root
+        for day in days:
             found = await _read_through("content", root, day)
             if found is None:
                 await self._set_aside_if_broken(day)
@@ -93,6 +140,15 @@ class Scrub:
             days.add(day)
             first = day_start(day, days_later=1)
         return sorted(days, reverse=True)
+
+
+def _due(days: Iterable[str], share: int) -> list[str]:
+    """Return the newest days and those of the share, newest first. Their names end in `YYYYMMDD`."""
+    return [
+        day
+        for position, day in enumerate(sorted(days, reverse=True))
+        if position < NEWEST_DAYS or date.fromisoformat(day[-8:]).toordinal() % SHARES == share
+    ]
 
 
 async def _read_through(what: str, path: Path, *day: str) -> list[bytes] | None:

@@ -48,8 +48,8 @@ async def test_a_day_that_disappears_is_scrubbed_at_once(tmp_path):
     passes = []
 
     class CountingScrub(Scrub):
-        async def scrub(self):
-            await super().scrub()
+        async def _read_logs(self, days):
+            await super()._read_logs(days)
             passes.append(self._local.damaged)
 
     async with store_at(tmp_path) as store:

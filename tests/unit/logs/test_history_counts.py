@@ -1,0 +1,235 @@
+"""Stored counts of run records give the same results as reading every record, at a fixed cost."""
+
+import random
+import zlib
+from collections import Counter
+from contextlib import asynccontextmanager
+from datetime import timedelta
+
+import pytest
+from log_material import store_at
+from msgspec.structs import replace
+from test_log_retention import NOW, OtherLedger, row
+
+from croncord.clock import ManualClock
+from croncord.domain import model
+from croncord.domain.lifecycle import RunState
+from croncord.errors import StoreError
+from croncord.logs import ledger as ledger_module
+from croncord.logs.job_limits import Keep
+from croncord.logs.ledger import RunLedger
+from croncord.logs.ledger_counts import COUNTS, FAILURES, ROWS, is_complete
+from croncord.logs.ledger_fill import LedgerFiller
+from croncord.logs.ledger_rows import day_of_id, stored_bytes
+from croncord.logs.retention import SOON, Retention
+from croncord.logs.scrub import SHARES, Scrub
+from croncord.logs.store import Reading, Store
+
+STATES = [*[RunState.SUCCEEDED] * 4, *sorted(FAILURES), RunState.SKIPPED, RunState.MISSED]
+JOBS = ("j1", "j2")
+
+
+@asynccontextmanager
+async def ledger_at(path, runs=()):
+    ledger = await RunLedger.start(path)
+    try:
+        ledger.put(runs)
+        await ledger.flush()
+        yield ledger
+    finally:
+        await ledger.stop()
+
+
+@pytest.fixture
+async def local(tmp_path):
+    async with store_at(tmp_path / "logs") as opened:
+        yield opened.local
+
+
+@pytest.fixture
+def reads(monkeypatch):
+    """Counts the entries that are read from each table."""
+    counted = Counter()
+    get, below, from_key = Reading.get, Reading.below, Reading.from_key
+
+    def counting(read):
+        return lambda self, table, key: counted.update([table]) or read(self, table, key)
+
+    def counting_from_key(self, table, key):
+        for item in from_key(self, table, key):
+            counted[table] += 1
+            yield item
+
+    monkeypatch.setattr(Reading, "get", counting(get))
+    monkeypatch.setattr(Reading, "below", counting(below))
+    monkeypatch.setattr(Reading, "from_key", counting_from_key)
+    return counted
+
+
+def random_run(rng):
+    run = row(0, job=rng.choice(JOBS), minute=rng.randrange(-4, 40) * 90)
+    size = rng.choice([0, 10, 100, 100, 900])
+    return replace(run, state=rng.choice(STATES), log=replace(run.log, bytes=size))
+
+
+def plain_excess(runs, keep):
+    """Apply the limits to all records of one job, newest first."""
+    started = never_started = failures = size = 0
+    is_full = False
+    for run in sorted(runs, key=lambda run: run.id, reverse=True):
+        if run.nominal_time >= NOW + SOON:
+            continue
+        if run.never_started:
+            never_started += 1
+            if never_started > keep.runs_per_job:
+                yield run.id
+            continue
+        failures += run.state in FAILURES
+        fits = size + stored_bytes(run) <= keep.bytes_per_job or not started
+        is_full = is_full or not fits or started >= keep.runs_per_job
+        is_retained = run.state in FAILURES and failures <= keep.failures_per_job
+        if not fits or (is_full and not is_retained):
+            yield run.id
+        else:
+            started, size = started + (not is_full), size + stored_bytes(run)
+
+
+def plain_days(ledger):
+    days = {}
+    for key, value in ledger.rows(b"", b"~", 10**6):
+        count, check = days.get(day := day_of_id(key.decode()), (0, 0))
+        days[day] = count + 1, check ^ zlib.crc32(value)
+    return days
+
+
+async def assert_matches_plain_computation(ledger, rng):
+    runs = await ledger.rows_from("", "~")
+    assert await ledger.days() == plain_days(ledger)
+    for _ in range(12):
+        keep = Keep(
+            runs_per_job=rng.choice([1, 3, 8, 100]),
+            failures_per_job=rng.choice([0, 2, 6, 100]),
+            bytes_per_job=rng.choice([50, 500, 2000, 10**9]),
+        )
+        for job in JOBS:
+            expected = plain_excess([run for run in runs if run.job_id == job], keep)
+            assert sorted(await ledger.excess({job: keep}, NOW + SOON)) == sorted(expected)
+    assert await ledger.days() == plain_days(ledger)
+
+
+async def change_at_random(ledger, rng):
+    ledger.put([random_run(rng) for _ in range(20)])
+    await ledger.delete([random_run(rng).id for _ in range(10)])
+    await ledger.flush()
+
+
+def overwrite(path, table, key, value):
+    """Write as a program that does not maintain the counts. None deletes the key."""
+    store = Store(path, [table])
+    with store.write() as writing:
+        writing.delete(table, key) if value is None else writing.put(table, key, value)
+    store.close()
+
+
+def corrupt(ledger, table, key):
+    """Change a value as a failing disk does, without invalidating the counts."""
+    with ledger._change() as (writing, _):
+        writing.put(table, key, writing.get(table, key)[:-1] + b"?")
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_counts_match_the_records_across_changes_and_restarts(tmp_path, seed):
+    rng = random.Random(seed)
+    for _ in range(3):
+        async with ledger_at(tmp_path) as ledger:
+            for _ in range(2):
+                await change_at_random(ledger, rng)
+                await assert_matches_plain_computation(ledger, rng)
+
+
+async def test_counts_are_rebuilt_in_steps_after_an_older_release_wrote(tmp_path, monkeypatch):
+    monkeypatch.setattr(ledger_module, "COUNTED_AT_ONCE", 7)
+    monkeypatch.setattr(ledger_module, "COUNTING_PAUSE_SECONDS", 0)
+    rng = random.Random(1)
+    runs = [random_run(rng) for _ in range(80)]
+    async with ledger_at(tmp_path, runs):
+        pass
+    overwrite(tmp_path, ROWS, runs[0].id.encode(), None)
+    for _ in range(3):
+        async with ledger_at(tmp_path) as ledger:
+            assert await ledger.days() == plain_days(ledger)
+            assert not ledger._count_more()
+            ledger.put([run for _ in range(20) if (run := random_run(rng)).id != runs[0].id])
+    async with ledger_at(tmp_path) as ledger:
+        await assert_matches_plain_computation(ledger, rng)
+        assert ledger._read(is_complete)
+
+
+async def test_corrupted_counts_delete_nothing_and_are_rebuilt(tmp_path):
+    rng = random.Random(2)
+    async with ledger_at(tmp_path, [random_run(rng) for _ in range(60)]) as ledger:
+        corrupt(ledger, COUNTS, b"jj1")
+        with pytest.raises(StoreError):
+            await ledger.excess({"j1": Keep(runs_per_job=1)}, NOW)
+        await assert_matches_plain_computation(ledger, rng)
+        corrupt(ledger, COUNTS, b"jj1")
+        await change_at_random(ledger, rng)
+        await assert_matches_plain_computation(ledger, rng)
+
+
+async def test_the_cost_of_retention_does_not_depend_on_the_limit(tmp_path, local, reads):
+    costs = []
+    for limit in (20, 600):
+        runs = [row(0, minute=n) for n in range(1, limit + 1)]
+        async with ledger_at(tmp_path / str(limit), runs):
+            pass
+        async with ledger_at(tmp_path / str(limit)) as ledger:
+            settings = {"j1": model.Retention(runs=limit, days=30), "j2": model.Retention(days=200)}
+            retention = Retention(local, ledger, ManualClock(NOW), wishes=settings.copy)
+            reads.clear()
+            await retention.apply()
+            await ledger.days()
+            ledger.put([row(0)])
+            await retention.apply()
+            await ledger.days()
+            costs.append(reads.total())
+            assert ledger.get(runs[-1].id) is None
+            assert ledger.get(runs[-2].id) is not None
+    assert costs[1] <= costs[0] + 5
+
+
+async def test_a_pass_without_changes_reads_nothing_per_job(tmp_path, local, reads):
+    runs = [row(0, job=f"j{n}") for n in range(100)]
+    async with ledger_at(tmp_path / "ledger", runs) as ledger:
+        settings = {"j1": model.Retention(days=200)}
+        retention = Retention(local, ledger, ManualClock(NOW), wishes=settings.copy)
+        await retention.apply()
+        reads.clear()
+        await retention.apply()
+        assert reads["job_id"] == 0
+        ledger.put([old := row(100, job="j2")])
+        await retention.apply()
+        assert ledger.get(old.id) is None
+
+
+async def fill(ledger, peer):
+    filler = LedgerFiller(
+        ledger,
+        peer,
+        clock=ManualClock(NOW),
+        addresses=lambda: {"n2": "http://n2"},
+        on_filled=lambda: None,
+        oldest=lambda: NOW - timedelta(days=90),
+    )
+    assert await filler.fill()
+
+
+async def test_the_scrub_finds_a_corrupted_record_and_it_is_fetched_again(tmp_path, local):
+    runs = [row(days) for days in range(5)]
+    async with ledger_at(tmp_path / "a", runs) as ledger, ledger_at(tmp_path / "b", runs) as other:
+        corrupt(ledger, ROWS, runs[-1].id.encode())
+        await Scrub(local, ledger).scrub_share(runs[-1].nominal_time.toordinal() % SHARES)
+        assert ledger.lacks_rows.is_set()
+        await fill(ledger, OtherLedger(other))
+        assert ledger.get(runs[-1].id) == runs[-1]
+        assert await ledger.excess({"j1": Keep(runs_per_job=4)}, NOW + SOON) == [runs[-1].id]
