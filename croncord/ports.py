@@ -7,6 +7,7 @@ thread.
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
+from enum import StrEnum
 from pathlib import Path
 from typing import Literal, Protocol
 
@@ -58,6 +59,17 @@ class LogStatus(msgspec.Struct, frozen=True, kw_only=True):
     info: LogInfo
     durable_bytes: int = 0
     """Output, without frames, that a crash of the node cannot take away."""
+
+
+class Absence(StrEnum):
+    """Why a log is not available."""
+
+    UNREACHABLE = "unreachable"
+    """A node that may have it does not respond."""
+    DELETED = "deleted"
+    """The nodes deleted it to free disk space or because of retention."""
+    LOST = "lost"
+    """No node has a complete copy, and at least one of them should have."""
 
 
 class SearchOrder(msgspec.Struct, frozen=True):
@@ -165,6 +177,9 @@ class RunLogs(ScriptOutputs, Protocol):
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
 
+    def is_deleted(self, key: LogKey) -> bool:
+        """Whether this node does not store the log because disk space or retention did not allow it."""
+
     def damaged(self, key: LogKey) -> bool:
         """Whether this node holds the output and found it damaged; `status` is None then."""
 
@@ -258,6 +273,9 @@ class AuditPages(Protocol):
 
 class LedgerPages(Protocol):
     """The ledger as other nodes read it, to fill what they lack."""
+
+    def get(self, run_id: str) -> Run | None:
+        """Return a run record."""
 
     async def days(self) -> dict[str, tuple[int, int]]:
         """Return the number of rows of each UTC day, `YYYYMMDD`, and their checksum."""
@@ -452,6 +470,9 @@ class Peers(Protocol):
 
     async def logs_held(self, node_http: str, keys: Sequence[LogKey]) -> list[LogStatus | None]:
         """Ask what another node holds of many outputs. Raises Unreachable."""
+
+    async def logs_deleted(self, node_http: str, keys: Sequence[LogKey]) -> list[bool]:
+        """Ask which logs another node deleted. Raises NotFound from an older release, Unreachable."""
 
     async def logs_whole(self, node_http: str, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Ask for many small outputs, as `RunLogs.whole`. Raises NotFound, Unreachable."""

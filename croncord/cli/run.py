@@ -215,6 +215,11 @@ _RECOVERED = {
     "quorum": "the node was lost; the recovered logs contain everything that a majority of the log copies had on disk",
     "partial": "the node was lost; the logs may be incomplete",
 }
+_UNAVAILABLE = {
+    "deleted": "no node; the logs were deleted to free disk space or by retention",
+    "lost": "no node; all complete copies of the logs were lost",
+    "unreachable": "no reachable node; start the nodes that are down",
+}
 
 
 def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
@@ -247,7 +252,10 @@ def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
         ("outputs", words.cell(told.get("outputs"))),
         ("rejected outputs", words.cell(told.get("rejected_outputs"))),
         ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
-        ("stored on", words.cell(log.get("copies"))),
+        (
+            "stored on",
+            _UNAVAILABLE.get(log.get("unavailable") or "", words.cell(log.get("copies"))),
+        ),
         ("kill", _kill_words(run.get("kill"), now)),
     ]
 

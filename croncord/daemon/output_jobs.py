@@ -1,11 +1,13 @@
 """Everything that looks after outputs and ledger rows on a node, built and started together."""
 
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from croncord.clock import Clock
 from croncord.errors import CronCordError
+from croncord.logs.absence import Locator
 from croncord.logs.copies import CopyKeeper
+from croncord.logs.copying import Reach
 from croncord.logs.durability import Confirming
 from croncord.logs.health import LogHealth
 from croncord.logs.ledger import RunLedger
@@ -16,9 +18,11 @@ from croncord.logs.rejoined_node import Returning
 from croncord.logs.replication import Replicator
 from croncord.logs.retention import Retention, wishes
 from croncord.logs.scrub import Scrub
+from croncord.logs.survey import Survey
 from croncord.logs.taken_back import TakenBackRows
-from croncord.metrics import Family, counter, gauge
+from croncord.metrics import Family, Sample, counter, gauge
 from croncord.node.peers import HttpPeers
+from croncord.ports import Absence
 from croncord.state.port import Replica
 
 RETRY_SECONDS: Final = 1.0
@@ -53,6 +57,13 @@ class OutputParts:
         self._keeper = CopyKeeper(
             name=name, replica=replica, ledger=ledger, follower=self._replicator, held=local
         )
+        self._survey = Survey(
+            **common,
+            ledger=ledger,
+            keeper=self._keeper,
+            replicator=self._replicator,
+            locator=Locator(Reach(peers, address_of)),
+        )
         self._closer = OutputCloser(**common, **reach)
         self._returning = Returning(**common, follower=self._replicator)
         self._confirming = Confirming(**common, **reach)
@@ -69,19 +80,18 @@ class OutputParts:
             peers,
             clock=clock,
             addresses=other_addresses,
-            on_filled=self._keeper.survey_soon,
             oldest=self._retention.oldest,
         )
         self._taken_back = TakenBackRows(ledger, clock, replica)
-        self._scrub = Scrub(local)
-        self.health = LogHealth(
-            local=local, ledger=ledger, clock=clock, missing=lambda: self._replicator.missing
-        )
+        self._scrub = Scrub(local, ledger, clock=clock)
+        self.health = LogHealth(local=local, clock=clock)
         self._stop_keeping: Callable[[], None] = lambda: None
         self._local = local
 
     def figures(self) -> Iterable[Family]:
         """Return what metrics tell about outputs."""
+        gaps = self._local.gaps.totals
+        copying = self._replicator.fetching | self._replicator.missing
         return (
             gauge(
                 "croncord_output_copies",
@@ -91,7 +101,13 @@ class OutputParts:
             gauge(
                 "croncord_output_copies_missing",
                 "Number of complete run logs that this node still has to copy from other nodes",
-                self._keeper.missing(),
+                len(copying) + gaps[Absence.UNREACHABLE].runs,
+            ),
+            Family(
+                "croncord_output_given_up",
+                "gauge",
+                "Number of runs whose logs this node gave up copying because no node has them, by reason",
+                [Sample(gaps[it].runs, {"reason": it}) for it in (Absence.DELETED, Absence.LOST)],
             ),
             gauge(
                 "croncord_output_unconfirmed_bytes",
@@ -116,7 +132,8 @@ class OutputParts:
         yield "output-closer", self._closer.run()
         yield "output-returning", self._returning.run()
         yield "output-confirming", self._confirming.run()
-        yield "retention", self._retain()
+        yield "output-survey", self._when_up_to_date(self._survey.run)
+        yield "retention", self._when_up_to_date(self._retention.run)
         yield "ledger-fill", self._filler.run()
         yield "taken-back", self._taken_back.run()
         yield "scrub", self._scrub.run()
@@ -126,13 +143,13 @@ class OutputParts:
         self._stop_keeping()
         await self._replicator.stop()
 
-    async def _retain(self) -> None:
-        """Delete nothing before it is known what the jobs want to have kept."""
+    async def _when_up_to_date(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Start work that must not act on outdated job definitions or an outdated member list."""
         while True:
             try:
                 await self._replica.barrier()
-            except CronCordError:  # no majority yet; meanwhile nothing is deleted
+            except CronCordError:  # no quorum yet
                 await self._clock.sleep(RETRY_SECONDS)
             else:
                 break
-        await self._retention.run()
+        await work()

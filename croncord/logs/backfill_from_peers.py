@@ -32,19 +32,16 @@ class Filler(ABC):
         addresses: Callable[[], Mapping[str, str]],
         oldest: Callable[[], datetime],
         pause_seconds: float,
-        on_filled: Callable[[], None] = lambda: None,
     ) -> None:
         """Take what to fill, from where, and how far back.
 
-        `addresses` gives the other members by name, `oldest` the first instant of what is kept;
-        `on_filled` is told that rows came.
+        `addresses` gives the other members by name, `oldest` the first instant of what is kept.
         """
         self._store = store
         self._clock = clock
         self._addresses = addresses
         self._oldest = oldest
         self._pause_seconds = pause_seconds
-        self._on_filled = on_filled
 
     @abstractmethod
     async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
@@ -83,7 +80,6 @@ class Filler(ABC):
             answered.add(name)
             if count:
                 _log.info("copied %d %s records from %s", count, self._store.NAME, name)
-                self._on_filled()
         return answered
 
     async def _fill_from(self, address: str) -> int:

@@ -134,10 +134,7 @@ class Copying:
     async def _note_if_missing(self) -> None:
         """Find out whether the sources lack the output, or only this node cannot take it."""
         closed = self.wish.closed
-        is_missing = closed is not None and not await self._has_source(closed)
-        if is_missing and not self.is_missing:
-            _log.error("the log of run %s is missing on all reachable nodes", self.key.run_id)
-        self.is_missing = is_missing
+        self.is_missing = closed is not None and not await self._has_source(closed)
 
     async def _has_source(self, closed: LogInfo) -> bool:
         for address in filter(None, map(self._reach.address_of, self.wish.sources)):

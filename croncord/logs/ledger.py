@@ -5,13 +5,14 @@
               value, zero, run id    -> empty
     job_state job, zero, state, zero, run id -> empty; a lone zero: it is complete
     counts    see `croncord.logs.ledger_counts`
+    changes   see `croncord.logs.ledger_changes`
 
 `croncord.logs.ledger_query` finds the records of a page in these indexes.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from itertools import chain, islice
@@ -24,6 +25,7 @@ from croncord.domain.run_summary import RunSummary
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
 from croncord.logs.job_limits import Keep, excess_records
+from croncord.logs.ledger_changes import CHANGES, ChangeLog
 from croncord.logs.ledger_counts import (
     COUNTS,
     ROWS,
@@ -75,6 +77,7 @@ class RunLedger(DayStore[Run | None]):
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
+        self.changes = ChangeLog(store)
         self._changed_jobs: set[str] = set()
         self._has_damage = False
         """A record was found corrupted, which the stored checksums do not show to other nodes."""
@@ -82,7 +85,7 @@ class RunLedger(DayStore[Run | None]):
 
     @classmethod
     def _open(cls, path: Path) -> Store:
-        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS])
+        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CHANGES])
         _complete_pairs(store)
         return store
 
@@ -251,12 +254,16 @@ class RunLedger(DayStore[Run | None]):
         await self._writer.between_batches(discard)
 
     @contextmanager
-    def _change(self) -> Iterator[tuple[Writing, CountUpdate]]:
-        """Begin a write transaction. One that begins in any other way invalidates the counts."""
+    def _change(self, keys: Iterable[bytes] = ()) -> Iterator[tuple[Writing, CountUpdate]]:
+        """Begin a write transaction that changes these records.
+
+        One that begins in any other way invalidates the counts and the change log.
+        """
         with self._store.write() as writing:
             counts = CountUpdate(writing)
             yield writing, counts
             counts.save()
+            self.changes.append(writing, (key.decode() for key in keys))
 
     async def rows_from(self, first: str, last: str) -> list[Run]:
         """Return rows on disk from the id `first` to below `last`, oldest first: some hundred."""
@@ -277,7 +284,7 @@ class RunLedger(DayStore[Run | None]):
                 key = prefix + b"\1"
 
     def _commit(self, batch: Mapping[bytes, Run | None]) -> None:
-        with self._change() as (writing, counts):
+        with self._change(batch) as (writing, counts):
             for key, run in batch.items():
                 _replace(writing, counts, key, run)
 

@@ -37,7 +37,6 @@ class LedgerFiller(Filler):
         *,
         clock: Clock,
         addresses: Callable[[], Mapping[str, str]],
-        on_filled: Callable[[], None],
         oldest: Callable[[], datetime],
     ) -> None:
         super().__init__(
@@ -46,7 +45,6 @@ class LedgerFiller(Filler):
             addresses=addresses,
             oldest=oldest,
             pause_seconds=PAUSE_SECONDS,
-            on_filled=on_filled,
         )
         self._ledger = ledger
         self._peers = peers

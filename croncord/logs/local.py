@@ -15,6 +15,7 @@ from croncord.logs.blocks import DAMAGED_HINT, DamagedError
 from croncord.logs.budget import Budget
 from croncord.logs.chunks import Position
 from croncord.logs.disk import INLINE_BYTES_MAX, Batch, Disk, unpack_inline
+from croncord.logs.gaps import Gaps
 from croncord.logs.held import HeldLogs, replay
 from croncord.logs.keys import LogRow, day_of, day_start, pack, unpack
 from croncord.logs.live import LiveLog
@@ -53,6 +54,7 @@ class LocalLogs(HeldLogs):
         super().__init__(disk, LiveLogs(disk.next_sequence(), asyncio.get_running_loop().time))
         self._room_bytes = room_bytes
         self.budget = Budget(disk, disk_bytes)
+        self.gaps = Gaps(disk.index)
         self._told_shortage = ""
         self._is_recovered = is_recovered
         self._floor = disk.floor()

@@ -112,6 +112,10 @@ class LogStore:
         """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
         return await self.local.whole(keys)
 
+    def is_deleted(self, key: LogKey) -> bool:
+        """Whether this node does not store the log because disk space or retention did not allow it."""
+        return self.local.is_given_up(key) or self.local.gaps.is_deleted(key)
+
     def damaged(self, key: LogKey) -> bool:
         """Whether this node holds the output and found it damaged."""
         try:

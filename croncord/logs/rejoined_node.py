@@ -85,7 +85,7 @@ class Returning:
             status = self._local.status(key)
         if status is not None and await self._goes_beyond(key, status.info, agreed):
             await self._propose(key, agreed, status.info)
-        else:
+        elif not self._local.gaps.of_run(run.id):  # the survey follows up on gaps
             others = tuple(name for name in run.replicas if name != self._name)
             self._follower.want(key, others, agreed)
 

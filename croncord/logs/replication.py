@@ -127,9 +127,15 @@ class Replicator:
         return frozenset(self._copying) | self._beginnings.watched | self._bundles.wanted
 
     @property
-    def missing(self) -> list[LogKey]:
-        """Outputs of ended runs that neither this node nor any reachable source has complete."""
-        return [key for key, (copying, _) in self._copying.items() if copying.is_missing]
+    def fetching(self) -> set[LogKey]:
+        """The closed logs that are being copied, except those that are `missing`."""
+        copies = (copying for copying, _ in self._copying.values() if not copying.is_missing)
+        return {it.key for it in copies if it.wish.closed is not None} | self._bundles.wanted
+
+    @property
+    def missing(self) -> set[LogKey]:
+        """The closed logs that no reachable source has complete. They are tried until dropped."""
+        return {key for key, (copying, _) in self._copying.items() if copying.is_missing}
 
     async def stop(self) -> None:
         """Stop all copying."""

@@ -50,6 +50,7 @@ _Answer = TypeVar("_Answer")
 _decode_reading = msgspec.msgpack.Decoder(ClockReading).decode
 _decode_sightings = msgspec.msgpack.Decoder(tuple[NodeReport, ...]).decode
 _decode_status = msgspec.msgpack.Decoder(LogStatus).decode
+_decode_flags = msgspec.msgpack.Decoder(list[bool]).decode
 _decode_statuses = msgspec.msgpack.Decoder(list[LogStatus | None]).decode
 _decode_outputs = msgspec.msgpack.Decoder(list[bytes | None]).decode
 _decode_text = msgspec.msgpack.Decoder(str).decode
@@ -165,6 +166,12 @@ class HttpPeers:
         body = msgspec.msgpack.encode(keys)
         answer = await self._call("POST", node_http, "logs/held", body=body)
         return _decoded(_decode_statuses, answer, node_http)
+
+    async def logs_deleted(self, node_http: str, keys: Sequence[LogKey]) -> list[bool]:
+        """Ask which logs another node deleted. Raises NotFound from an older release, Unreachable."""
+        body = msgspec.msgpack.encode(keys)
+        answer = await self._call("POST", node_http, "logs/deleted", body=body)
+        return _decoded(_decode_flags, answer, node_http)
 
     async def logs_whole(self, node_http: str, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Ask for many small outputs. Raises NotFound from an older release, Unreachable."""

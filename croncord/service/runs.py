@@ -17,8 +17,10 @@ from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.logs.absence import Locator, Query
+from croncord.logs.copying import Reach
 from croncord.pacing import paced
-from croncord.ports import Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
+from croncord.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.run_files import StoredFiles
 from croncord.service.caller import Caller
 from croncord.service.filters import Values, combinations, values_of
@@ -168,6 +170,7 @@ class RunService:
             told,
             copies=whole,
             earlier_copies=earlier,
+            absences=await self._absences(run, [*earlier, whole]),
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
@@ -382,6 +385,31 @@ class RunService:
         holders = self._holders(run_id, ended.replicas)
         held = await self._copies(LogKey(run_id, ended.number), holders)
         return [name for name, status in held.items() if _is_whole(ended.log, status)]
+
+    async def _absences(self, run: Run, copies: Sequence[Holders]) -> dict[int, Absence]:
+        """Return, by attempt, why a closed log has no copy. `copies` has the holders of each attempt."""
+        logs = [(each.number, each.replicas, each.log) for each in run.attempts]
+        logs.append((run.attempt, run.replicas, run.log))
+        queries = {
+            LogKey(run.id, number): self._query(LogKey(run.id, number), replicas, log)
+            for (number, replicas, log), holders in zip(logs, copies, strict=True)
+            if log.sha256 and not holders
+        }
+        if not queries or self._peers is None:
+            return {}
+        nodes = self._state_client.state.nodes
+        addresses = {name: nodes[name].http for name in members_of(self._state_client.state)}
+        try:
+            async with asyncio.timeout(COPIES_SECONDS):
+                found = await Locator(Reach(self._peers, addresses.get)).absences(queries)
+        except TimeoutError:
+            found = dict.fromkeys(queries, Absence.UNREACHABLE)
+        return {key.attempt: reason for key, reason in found.items()}
+
+    def _query(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Query:
+        holders = self._holders(key.run_id, replicas)
+        others = [name for name in holders if name != self._name]
+        return Query(others, log, self._logs.is_deleted(key) if self._name in holders else None)
 
     async def _held_by(self, name: str, key: LogKey) -> LogStatus | None:
         if name == self._name:

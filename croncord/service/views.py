@@ -5,8 +5,9 @@ milliseconds and `Z`.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
+from types import MappingProxyType
 from typing import Annotated, Any, Final, Self
 
 import msgspec
@@ -111,6 +112,9 @@ class LogView(View, frozen=True, kw_only=True):
     """`quorum` or `partial` when its node was lost and the others agreed on what they have."""
     copies: list[str] | None
     """Nodes that said they hold it; null in lists, where nobody was asked."""
+    unavailable: str | None
+    """Why no node provides it: `deleted` to free disk space or by retention, `lost` on all nodes, or
+    `unreachable` while a node that may have it is down. Null if it is available, and in lists."""
     confirmed_bytes: int | None
     """So much of it is on disk on a majority of the nodes that keep it; null in lists."""
 
@@ -382,6 +386,7 @@ def run_json(
     *,
     copies: list[str] | None = None,
     earlier_copies: Sequence[list[str] | None] | None = None,
+    absences: Mapping[int, str] = MappingProxyType({}),
     log: LogInfo | None = None,
     confirmed_bytes: int | None = None,
     waits_for: str = "",
@@ -389,6 +394,7 @@ def run_json(
     """Return a run; `log` replaces what the row says of the output, while that still grows.
 
     `copies` has the output of the last attempt, `earlier_copies` that of each attempt before it.
+    `absences` has the reason, by attempt, why a log has no copy.
     """
     wheres = earlier_copies or [None] * len(run.attempts)
     view = RunView.of(
@@ -400,7 +406,12 @@ def run_json(
             AttemptView.of(
                 attempt,
                 duration_ms=ms_between(attempt.started_at, attempt.finished_at),
-                log=LogView.of(attempt.log, copies=where, confirmed_bytes=None),
+                log=LogView.of(
+                    attempt.log,
+                    copies=where,
+                    unavailable=absences.get(attempt.number),
+                    confirmed_bytes=None,
+                ),
                 files=FilesView.of(attempt.files),
             )
             for attempt, where in zip(run.attempts, wheres, strict=True)
@@ -411,7 +422,12 @@ def run_json(
         is_later=run.is_later and run.is_open,
         lateness_ms=ms_between(run.due_at, run.started_at),
         duration_ms=ms_between(run.started_at, run.finished_at),
-        log=LogView.of(log or run.log, copies=copies, confirmed_bytes=confirmed_bytes),
+        log=LogView.of(
+            log or run.log,
+            copies=copies,
+            unavailable=absences.get(run.attempt),
+            confirmed_bytes=confirmed_bytes,
+        ),
         files=FilesView.of(run.files),
         messages=Messages.of(run.messages),
         kill=KillView.of(run.kill) if run.kill else None,

@@ -126,6 +126,7 @@ def peer_routes(
         web.get(f"{log}/prefix", calls.prefix),
         web.post(f"{log}/fence", calls.fence),
         web.post(f"{PREFIX}/logs/held", calls.held),
+        web.post(f"{PREFIX}/logs/deleted", calls.deleted),
         web.post(f"{PREFIX}/logs/whole", calls.whole),
     ]
 
@@ -291,6 +292,14 @@ class _Calls:
     async def held(self, request: web.Request) -> web.StreamResponse:
         keys = await self._signed_keys(request)
         return _answer(self._logs.statuses(keys))
+
+    async def deleted(self, request: web.Request) -> web.StreamResponse:
+        keys = await self._signed_keys(request)
+        return _answer([self._logs.is_deleted(key) or self._lacks_record(key) for key in keys])
+
+    def _lacks_record(self, key: LogKey) -> bool:
+        """Whether the run record is gone: nodes do not apply retention at the same moment."""
+        return self._ledger is not None and self._ledger.get(key.run_id) is None
 
     async def whole(self, request: web.Request) -> web.StreamResponse:
         return _answer(await self._logs.whole(await self._signed_keys(request)))

@@ -38,7 +38,7 @@ FOR_MEMBERS = """
     GET ledger/days | GET ledger/rows | GET audit/days | GET audit/entries | POST audit/verify
     GET logs/{run}/{attempt} | GET logs/{run}/{attempt}/status | GET logs/{run}/{attempt}/check
     GET logs/{run}/{attempt}/tail | GET logs/{run}/{attempt}/prefix | POST logs/{run}/{attempt}/fence
-    POST logs/held | POST logs/whole
+    POST logs/held | POST logs/deleted | POST logs/whole
 """
 OWN_TESTS = {
     ("POST", "/internal/v1/worker"): "tests/unit/node/test_worker_rights.py",

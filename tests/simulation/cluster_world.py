@@ -254,7 +254,6 @@ class SimulatedNode:
             peers,
             clock=self.clock,
             addresses=self._other_addresses,
-            on_filled=lambda: None,
             oldest=lambda: oldest_kept(self.clock.now(), Keep().days),
         )
         self._spawn(life, "daemon", self._serve(reporter, filler))

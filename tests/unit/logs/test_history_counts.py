@@ -218,7 +218,6 @@ async def fill(ledger, peer):
         peer,
         clock=ManualClock(NOW),
         addresses=lambda: {"n2": "http://n2"},
-        on_filled=lambda: None,
         oldest=lambda: NOW - timedelta(days=90),
     )
     assert await filler.fill()

@@ -55,9 +55,6 @@ class Node:
         self.given_up = False
         self.keeper = CopyKeeper(name=name, replica=self, ledger=self, follower=self, held=self)
 
-    def page(self, _where, *, limit, before=""):
-        return [] if before else list(self.rows)[:limit]
-
     def get(self, run_id):
         return next(run for run in self.rows if run.id == run_id)
 
@@ -77,37 +74,34 @@ class Node:
         return frozenset(self.asked)
 
 
-async def test_a_node_without_its_copy_asks_for_it_and_counts_it_as_missing():
+def test_a_node_without_its_copy_asks_for_it():
     node = Node("n2", rows=[RUN])
-    await node.keeper.survey()
+    node.keeper._consider(node.rows)
     assert node.asked == {KEY: (("n1", "n2", "n3"), WHOLE)}
-    assert node.keeper.missing() == 1
-    node.asked.clear()
-    assert node.keeper.missing() == 0
 
 
 @pytest.mark.parametrize("name", ["n1", "n4"])
-async def test_the_executing_node_and_a_replacement_ask_too(name):
+def test_the_executing_node_and_a_replacement_ask_too(name):
     members = ("n1", "n2", "n4") if name == "n4" else ("n1", "n2", "n3")
     node = Node(name, members=members, rows=[RUN])
-    await node.keeper.survey()
+    node.keeper._consider(node.rows)
     assert set(node.asked) == {KEY}
 
 
-async def test_what_is_whole_given_up_or_somebody_elses_is_not_asked_for():
+def test_what_is_whole_given_up_or_somebody_elses_is_not_asked_for():
     whole = LogStatus(size=9, complete=True, info=WHOLE)
     given_up = Node("n2", rows=[RUN])
     given_up.given_up = True
     for node in (Node("n2", rows=[RUN], status=whole), Node("n4", rows=[RUN]), given_up):
-        await node.keeper.survey()
+        node.keeper._consider(node.rows)
         assert node.asked == {}
 
 
-async def test_a_writer_declared_lost_does_not_extend_the_attempt_that_was_taken_over():
+def test_a_writer_declared_lost_does_not_extend_the_attempt_that_was_taken_over():
     lost = Attempt(number=1, node="n1", state=RunState.LOST, replicas=("n1", "n2", "n3"))
     run = msgspec.structs.replace(RUN, attempt=2, attempts=(lost,), replicas=("n3", "n1", "n2"))
     node = Node("n2", rows=[run])
-    await node.keeper.survey()
+    node.keeper._consider(node.rows)
     assert node.asked[KEY] == (("n2", "n3"), LogInfo())
     assert node.asked[LogKey(RUN.id, 2)][0] == ("n3", "n1", "n2")
 
@@ -137,19 +131,19 @@ def test_what_was_closed_is_continued_when_its_writer_is_back(back_seconds, agai
     assert node.again == again
 
 
-async def test_files_are_copied_as_their_runs_output_is():
+def test_files_are_copied_as_their_runs_output_is():
     earlier = Attempt(
         number=1, node="n1", state=RunState.FAILED, replicas=("n1", "n2"), files=RunFiles(count=1)
     )
     left = RunFiles(count=2, bytes=1, stored=WHOLE)
     run = msgspec.structs.replace(RUN, attempt=2, attempts=(earlier,), log=LogInfo(), files=left)
     node = Node("n2", rows=[run])
-    await node.keeper.survey()
+    node.keeper._consider(node.rows)
     assert node.asked[LogKey(RUN.id, 2).files] == (("n1", "n2", "n3"), WHOLE)
     assert LogKey(RUN.id, 1).files not in node.asked
 
 
-async def test_files_that_a_run_was_given_are_copied_before_it_starts():
+def test_files_that_a_run_was_given_are_copied_before_it_starts():
     left = RunFiles(count=1, stored=WHOLE)
     given = GivenFiles(run=RUN.id, names={"A": "a"}, files=left, replicas=("n2", "n1"))
     waiting = msgspec.structs.replace(

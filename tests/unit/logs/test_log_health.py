@@ -3,45 +3,40 @@
 import asyncio
 import shutil
 from datetime import timedelta
-from types import SimpleNamespace
 
 import pytest
 from log_material import NOMINAL, a_key, end, numbered, store_at, write
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.logs.health import ALARM_TIME, LogHealth
+from croncord.logs.gaps import Gap
+from croncord.logs.health import LogHealth
 from croncord.logs.keys import day_of, pack
 from croncord.logs.scrub import Scrub
+from croncord.ports import Absence
 
 KEY = a_key()
-MISSING = "logs of 1 run are missing: no reachable node has a complete copy"
 
 
-def health_of(store, clock, missing):
-    ledger = {KEY.run_id: SimpleNamespace(finished_at=NOMINAL)}
-    health = LogHealth(local=store.local, ledger=ledger, clock=clock, missing=lambda: missing)
-    return lambda: [(check.verdict, check.message) for check in health.checks()]
-
-
-async def test_a_damaged_log_warns_and_fails_for_a_day_once_no_node_has_it(tmp_path):
-    clock, missing = ManualClock(NOMINAL + timedelta(days=30)), []
+async def test_a_damaged_log_is_a_warning(tmp_path):
     async with store_at(tmp_path) as store:
-        checks = health_of(store, clock, missing)
-        assert checks() == []
+        health = LogHealth(local=store.local, clock=ManualClock(NOMINAL))
+        assert list(health.checks()) == []
         store.local.note_damage(KEY)
-        assert checks() == [("warning", "logs of 1 run are corrupted on this node's disk")]
-        missing += [KEY, KEY.files]
-        assert checks() == [("bad", MISSING)]
-        await clock.advance(ALARM_TIME.total_seconds())
-        assert checks() == [("warning", MISSING)]
+        (check,) = health.checks()
+    assert check.verdict == "warning"
+    assert check.message == "logs of 1 run are corrupted on this node's disk"
 
 
+@pytest.mark.parametrize("reason", [Absence.UNREACHABLE, Absence.LOST])
 @pytest.mark.parametrize(("hours", "verdict"), [(1, "bad"), (25, "warning")])
-async def test_a_log_that_never_arrived_fails_only_for_a_recent_run(tmp_path, hours, verdict):
+async def test_a_missing_log_fails_only_while_it_is_recent(tmp_path, reason, hours, verdict):
     async with store_at(tmp_path) as store:
-        checks = health_of(store, ManualClock(NOMINAL + timedelta(hours=hours)), [KEY])
-        assert checks() == [(verdict, MISSING)]
+        store.local.gaps.save({KEY.run_id: {reason: Gap(at=NOMINAL)}})
+        clock = ManualClock(NOMINAL + timedelta(hours=hours))
+        (check,) = LogHealth(local=store.local, clock=clock).checks()
+    assert check.verdict == verdict
+    assert check.message.startswith("logs of 1 run are missing")
 
 
 async def test_a_day_that_disappears_is_scrubbed_at_once(tmp_path):

@@ -224,18 +224,15 @@ async def test_an_empty_ledger_is_filled_from_another_node_and_then_left_alone(l
     await full.flush()
     lost = msgspec.structs.replace(rows[0], state=RunState.LOST)
     ledger.put([lost])
-    filled = []
     other = OtherLedger(full)
     filler = LedgerFiller(
         ledger,
         other,
         clock=ManualClock(NOW),
         addresses=lambda: {"n2": "http://n2"},
-        on_filled=lambda: filled.append(1),
         oldest=lambda: NOW - timedelta(days=90),
     )
     assert await filler.fill()
-    assert filled == [1]
     assert kept(ledger, state="lost") == []
     assert sorted(run.id for run in ledger.page(RunFilter(), limit=2000)) == sorted(
         run.id for run in rows
@@ -280,7 +277,6 @@ async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(l
         clock=clock,
         addresses=lambda: {"n2": "http://n2", "n3": "http://n3"},
         oldest=lambda: NOW - timedelta(days=90),
-        on_filled=lambda: None,
     )
     task = asyncio.create_task(filler.run())
     await pass_seconds(clock, 20)
@@ -379,7 +375,6 @@ async def test_a_row_whose_output_was_agreed_on_later_replaces_the_one_held(ledg
             OtherLedger(other),
             clock=ManualClock(NOW),
             addresses=lambda: {"n2": "http://n2"},
-            on_filled=lambda: None,
             oldest=lambda: NOW - timedelta(days=90),
         )
         await filler.fill()

@@ -49,9 +49,6 @@ class Agreed:
 
     # The ledger, as far as keeping copies needs it.
 
-    def page(self, _where, *, limit, before=""):
-        return [] if before else self.cluster.rows[:limit]
-
     def get(self, run_id):
         return self.state.run(run_id)
 

@@ -268,10 +268,10 @@ async def test_an_output_is_missing_while_no_source_has_it(tmp_path, monkeypatch
         info = await write(n1.store, KEY, numbered(9000), end())
         await n1.store.local.delete([KEY])
         n2.replicator.want(KEY, ["n1", "n2"], info)
-        assert await eventually(lambda: n2.replicator.missing) == [KEY]
+        assert await eventually(lambda: n2.replicator.missing) == {KEY}
         await write(n1.store, KEY, numbered(9000), end())
         await eventually(lambda: KEY not in n2.replicator.wanted)
-        assert n2.replicator.missing == []
+        assert n2.replicator.missing == set()
         assert n2.store.status(KEY).info == info
 
 
