@@ -229,6 +229,9 @@ class Ledger(Protocol):
     def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return at most `limit` rows, newest nominal time first, with ids below `before`."""
 
+    async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return what `page` returns, without blocking the event loop for long."""
+
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return the first page of a job's rows in short; cheap when it is asked for again."""
 
