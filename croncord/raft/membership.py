@@ -20,7 +20,7 @@ from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import check_snapshot, read_snapshot
 from croncord.state.commands import PutNode, decode_command
 from croncord.state.envelope import unseal
-from croncord.state.image import decode_image
+from croncord.state.image import decode_nodes
 from croncord.state.roster import disk_name
 
 
@@ -60,8 +60,8 @@ def owner_of(data_dir: Path) -> str:
                     return command.node.name
         snapshot = data_dir / "raft" / "snapshot"
         if snapshot.exists():
-            _meta, (state, _requests) = read_snapshot(snapshot, decode_image)
-            names: list[str] = [it.name for it in state.nodes.values() if disk and it.disk == disk]
+            _meta, nodes = read_snapshot(snapshot, decode_nodes)
+            names: list[str] = [it.name for it in nodes if disk and it.disk == disk]
             if names:
                 return names[0]
         voters = _voters(data_dir, journal)

@@ -15,6 +15,7 @@ from typing import Any, Final, get_args, get_type_hints
 
 import msgspec
 
+from croncord.domain.model import Node
 from croncord.state.interning import SharedParts
 from croncord.state.packed_table import PackedEntries, Store, in_memory
 from croncord.state.requests import AppliedRequests
@@ -100,9 +101,7 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
     Raises ValueError (or msgspec's subclass of it) when they are not a snapshot.
     """
     frames = _frames(parts)
-    head = _head_decoder.decode(next(frames, b""))
-    if head.version != IMAGE_VERSION:
-        raise ValueError(f"snapshot version {head.version} is not supported; upgrade this node")
+    head = _read_head(frames)
     state = ClusterState(store)
     for name, encoded in head.fields.items():
         if name not in _field_decoders:
@@ -127,6 +126,21 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
         if collects:
             gc.enable()
     return state, AppliedRequests(head.requests, head.outcomes)
+
+
+def decode_nodes(parts: Iterable[bytes]) -> list[Node]:
+    """Return a snapshot's nodes, without building the state. Raises like `decode_image`."""
+    frames = _frames(parts)
+    _read_head(frames)
+    slices = (part for part in map(_slice_decoder.decode, frames) if part.table == "nodes")
+    return [_entry_decoders["nodes"].decode(it) for part in slices for it in part.entries.values()]
+
+
+def _read_head(frames: Iterator[bytes]) -> _Head:
+    head = _head_decoder.decode(next(frames, b""))
+    if head.version != IMAGE_VERSION:
+        raise ValueError(f"snapshot version {head.version} is not supported; upgrade this node")
+    return head
 
 
 def _frames(parts: Iterable[bytes]) -> Iterator[bytes]:

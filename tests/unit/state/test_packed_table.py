@@ -10,7 +10,7 @@ from builders import NOON, Cluster, at
 
 from croncord.domain.model import Job, JobSpec, Retries
 from croncord.state import image
-from croncord.state.image import decode_image, encode_image
+from croncord.state.image import decode_image, decode_nodes, encode_image
 from croncord.state.packed_table import PackedTable
 from croncord.state.snapshot import copy_state
 from croncord.state.table import Table
@@ -73,6 +73,11 @@ def test_a_snapshot_has_the_bytes_of_the_decoded_tables():
     frames = list(encode_image(copy_state(state), []))
     bodies = [msgspec.msgpack.encode((name, dict(it))) for name, it in state.tables().items() if it]
     assert frames[1:] == [struct.pack(">I", len(body)) + body for body in bodies]
+
+
+def test_the_nodes_of_a_snapshot_can_be_read_alone():
+    state = edited_cluster().state
+    assert decode_nodes(encode_image(copy_state(state), [])) == list(state.nodes.values())
 
 
 def test_large_entries_end_a_slice_early(monkeypatch):
