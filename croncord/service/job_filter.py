@@ -14,23 +14,21 @@ class JobFilter(NamedTuple):
 
     words: Sequence[str]
     """In lower case."""
-    tags: frozenset[str]
     nodes: Sequence[Node]
     paused: bool | None
 
     @property
     def is_empty(self) -> bool:
         """Whether every job matches."""
-        return not (self.words or self.tags or self.nodes) and self.paused is None
+        return not (self.words or self.nodes) and self.paused is None
 
     def matching(self, jobs: Sequence[Job]) -> list[Job]:
         """Return the jobs that match."""
-        words, tags, nodes, paused = self
+        words, nodes, paused = self
         return [
             job
             for job in jobs
-            if (not tags or tags.issubset(job.spec.tags))
-            and (not nodes or all(may_run(job, node) for node in nodes))
+            if (not nodes or all(may_run(job, node) for node in nodes))
             and paused in (None, job.spec.paused)
             and (not words or _has_words(job.spec, words))
         ]

@@ -7,12 +7,12 @@ from typing import Final, NamedTuple
 
 from croncord.domain.job_result import RunEntry
 from croncord.domain.lifecycle import RunState
-from croncord.domain.model import Job
 from croncord.domain.outcome import event_order
 from croncord.domain.run import Run
 from croncord.metrics import Family, gauge, gauges
 from croncord.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
+from croncord.service.lookup import job_ids_in_reach
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
@@ -39,8 +39,11 @@ class JobMetrics:
     def families(self, state: ClusterState, caller: Caller) -> Iterator[Family]:
         """Yield the figures of the jobs that the caller may know of."""
         self._lookups = LOOKUPS_MAX
-        shown = list(islice(_seen(state, caller), JOBS_MAX))
-        self._known = {job.id: self._known[job.id] for job in shown if job.id in self._known}
+        job_ids = job_ids_in_reach(state, caller)
+        oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
+        shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
+        # Callers with other tags share it, so only deleted jobs are forgotten.
+        self._known = {key: known for key, known in self._known.items() if key in state.jobs}
         rows = {job.id: state.recent.get(job.id, ()) for job in shown}
         results = {job.id: state.result_of(job.id) for job in shown}
         failures = {job.id: results[job.id].failures(job, state.nodes) for job in shown}
@@ -71,11 +74,10 @@ class JobMetrics:
             "1 if the job is paused",
             [(name, job.spec.paused) for job, name in names],
         )
-        total = sum(1 for _ in _seen(state, caller)) if caller.is_limited else len(state.jobs)
         yield gauge(
             "croncord_jobs_omitted",
             f"Number of jobs left out of the per-job metrics, which cover at most {JOBS_MAX} jobs",
-            max(0, total - len(shown)),
+            len(oldest_first) - len(shown),
         )
 
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
@@ -104,10 +106,6 @@ class JobMetrics:
             return known.success if known else None
         self._known[job_id] = _Known(rows[-1].id, success)
         return success
-
-
-def _seen(state: ClusterState, caller: Caller) -> Iterator[Job]:
-    return (job for job in state.jobs.values() if caller.may_job("read", job.spec.tags))
 
 
 def _failed(failures: Sequence[RunEntry]) -> int:

@@ -36,7 +36,7 @@ from croncord.service.job_check import JobCheck, SyntaxCheck
 from croncord.service.job_filter import JobFilter
 from croncord.service.job_order import SORTS, Entry, follow, is_kept, sort_key
 from croncord.service.job_saving import delete_job, save_job
-from croncord.service.lookup import find_job, seen_jobs, sees
+from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of, open_runs_of, sees
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
@@ -133,7 +133,7 @@ class JobService:
         ends early if the scripts are long.
         """
         caller.require("viewer")
-        tags, wanted_states = frozenset(values_of(tag)), values_of(state)
+        wanted_states = values_of(state)
         if unknown := [it for it in wanted_states if it not in JOB_STATES]:
             raise _not_one_of("state", unknown[0], JOB_STATES)
         key = sort.removeprefix("-")
@@ -143,12 +143,14 @@ class JobService:
         if unknown := [it for it in values_of(node) if it not in agreed.nodes]:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
         nodes = [agreed.nodes[name] for name in values_of(node)]
-        wanted = JobFilter(q.lower().split(), tags, nodes, paused)
-        if is_kept(agreed, key) and wanted.is_empty and not (wanted_states or caller.is_limited):
-            paging = partial(page_in_order, partial(follow, agreed, sort), cursor=cursor)
-            total, by_state = len(agreed.jobs), count_states(agreed)
+        job_ids = job_ids_with_tags(agreed, caller, values_of(tag))
+        wanted = JobFilter(q.lower().split(), nodes, paused)
+        if is_kept(agreed, key, job_ids) and wanted.is_empty and not wanted_states:
+            paging = partial(page_in_order, partial(follow, agreed, sort, job_ids), cursor=cursor)
+            total = len(agreed.jobs if job_ids is None else job_ids)
+            by_state = count_states(agreed, job_ids)
         else:
-            entries, by_state = await self._search(agreed, caller, wanted, wanted_states, key)
+            entries, by_state = await self._search(agreed, job_ids, wanted, wanted_states, key)
             paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
             total = len(entries)
         shown, next_cursor = paging(limit=limit)
@@ -164,13 +166,13 @@ class JobService:
     async def _search(
         self,
         state: ClusterState,
-        caller: Caller,
+        job_ids: frozenset[str] | None,
         wanted: JobFilter,
         wanted_states: Collection[str],
         sort: str,
     ) -> tuple[Sequence[Entry], dict[str, int]]:
         """Return the jobs that match, and by state the number of those that match `wanted`."""
-        jobs, states = [*seen_jobs(state, caller)], JobStates(state)
+        jobs, states = jobs_of(state, job_ids), JobStates(state, open_runs_of(state, job_ids))
         entries: list[Entry] = []
         by_state: Counter[str] = Counter()
         for start in range(0, len(jobs), _BATCH):

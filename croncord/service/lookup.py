@@ -21,6 +21,8 @@ from croncord.service.caller import Caller
 from croncord.state.state import ClusterState
 
 _LIKE_AN_ID = re.compile(r"[0-9a-f]{16}")
+_RUNS_PER_LOOKUP = 8
+"""Looking up the active runs of a job costs as much as testing this many runs."""
 
 
 @overload
@@ -97,10 +99,14 @@ def sees(caller: Caller, job: Job) -> bool:
 
 def seen_jobs(state: ClusterState, caller: Caller) -> Iterator[Job]:
     """Yield the jobs that exist for the caller at the time of the call, oldest first."""
-    job_ids = job_ids_in_reach(state, caller)
+    return iter(jobs_of(state, job_ids_in_reach(state, caller)))
+
+
+def jobs_of(state: ClusterState, job_ids: frozenset[str] | None) -> list[Job]:
+    """Return the jobs with these ids, or all jobs for None, oldest first."""
     if job_ids is None:
-        return iter(list(state.jobs.values()))
-    return iter([state.jobs[job_id] for job_id in state.tagged.in_table_order(job_ids)])
+        return list(state.jobs.values())
+    return [state.jobs[job_id] for job_id in state.tagged.in_table_order(job_ids)]
 
 
 def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
@@ -121,10 +127,25 @@ def job_ids_in_reach(state: ClusterState, caller: Caller) -> frozenset[str] | No
     return state.tagged.with_any(caller.readable_tags) if caller.is_limited else None
 
 
+def job_ids_with_tags(
+    state: ClusterState, caller: Caller, tags: Collection[str]
+) -> frozenset[str] | None:
+    """Return the ids of the jobs that the caller sees and that have all the tags; None for all jobs."""
+    in_reach = job_ids_in_reach(state, caller)
+    if not tags:
+        return in_reach
+    tagged = state.tagged.with_all(tags)
+    return tagged if in_reach is None else tagged & in_reach
+
+
 def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collection[Run]:
-    """Return the open runs of these jobs; None for those of all."""
+    """Return the active runs of these jobs, or of all jobs for None, in no particular order."""
     runs = state.open_runs.values()
-    return runs if job_ids is None else [run for run in runs if run.job_id in job_ids]
+    if job_ids is None:
+        return runs
+    if len(job_ids) * _RUNS_PER_LOOKUP < len(runs):
+        return [run for job_id in job_ids for run in state.runs_of_job(job_id)]
+    return [run for run in runs if run.job_id in job_ids]
 
 
 def may_use_secret(caller: Caller, secret: Secret) -> bool:

@@ -1,7 +1,7 @@
 """Pages of the run history, with the active runs of the replicated state merged in."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -15,27 +15,21 @@ from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
 from croncord.state.state import ClusterState
 
 _SAME_TIME_MAX: Final = 100_000
-_INDEXED_JOBS_MAX: Final = 200
-"""A scan over more jobs reads all records and filters them: each job costs a cursor per page."""
 
 
-def run_page(
+async def run_page(
     state: ClusterState, ledger: Ledger, where: RunFilter, *, limit: int, before: str
 ) -> list[Run]:
     """Return at most `limit` active and finished runs with ids below `before`, newest first."""
-    if where.job_id:
-        candidates: Iterable[Run] = state.runs_of_job(where.job_id)
-    else:
-        candidates = state.open_runs.values()
+    active = state.runs_of_job(where.job_id) if where.job_id else open_runs_of(state, where.job_ids)
+    in_state = [run for run in active if run.state == where.state] if where.state else active
     found = {
-        run.id: run
-        for run in candidates
-        if (not before or run.id < before) and _matches(run, where)
+        run.id: run for run in in_state if (not before or run.id < before) and _matches(run, where)
     }
     if where.state not in OPEN_STATES:
         # A lost run that reconnects is active again, while its record still says `lost`.
-        again = sum(run.reconnected is not None for run in candidates)
-        rows = ledger.page(where, limit=limit + again, before=before)
+        again = sum(run.reconnected is not None for run in active)
+        rows = await ledger.paced_page(where, limit=limit + again, before=before)
         found |= {run.id: run for run in rows if run.id not in state.open_runs}
     return [found[run_id] for run_id in sorted(found, reverse=True)[:limit]]
 
@@ -45,8 +39,8 @@ def list_order(run: Run) -> tuple[datetime, datetime, str]:
     return run.nominal_time, run.decided_at, run.id
 
 
-def page_in_event_order(
-    read: Callable[..., Sequence[Run]], limit: int, last: Run | None
+async def page_in_event_order(
+    read: Callable[..., Awaitable[Sequence[Run]]], limit: int, last: Run | None
 ) -> Sequence[Run]:
     """Return the runs that follow `last` in descending `list_order`.
 
@@ -54,18 +48,18 @@ def page_in_event_order(
     arbitrary. So all runs of the nominal times at the page's ends are read.
     """
 
-    def at_time_of(run: Run) -> Sequence[Run]:
+    async def at_time_of(run: Run) -> Sequence[Run]:
         until = run.nominal_time + timedelta(milliseconds=1)
-        return read(_SAME_TIME_MAX, "", since=run.nominal_time, until=until)
+        return await read(_SAME_TIME_MAX, "", since=run.nominal_time, until=until)
 
     if last is None:
-        rows, older = [], read(limit, "")
+        rows, older = [], await read(limit, "")
     else:
-        rows = [run for run in at_time_of(last) if list_order(run) < list_order(last)]
-        older = read(limit, "", until=last.nominal_time)
+        rows = [run for run in await at_time_of(last) if list_order(run) < list_order(last)]
+        older = await read(limit, "", until=last.nominal_time)
     rows += older
     if len(older) == limit:
-        rows += at_time_of(older[-1])
+        rows += await at_time_of(older[-1])
     return sorted({run.id: run for run in rows}.values(), key=list_order, reverse=True)[:limit]
 
 
@@ -89,18 +83,16 @@ class RunScan:
         self._ledger = ledger
         self._caller = caller
         job_ids = frozenset(job_ids_of(state, job)) if job else job_ids_in_reach(state, caller)
-        if job_ids is not None and (job or len(job_ids) <= _INDEXED_JOBS_MAX):
-            where = msgspec.structs.replace(where, job_ids=job_ids)
-        self._where = where
+        self._where = msgspec.structs.replace(where, job_ids=job_ids)
         self._active = sorted(run.id for run in open_runs_of(state, job_ids))
         self.before = before
         """The next batch has ids below this one; empty at the start of the history."""
 
-    def next_batch(self, size: int) -> list[Run] | None:
+    async def next_batch(self, size: int) -> list[Run] | None:
         """Return the matching runs among the next `size`, possibly none; None at the end."""
         state, active = self._state, self._active
         end = bisect_left(active, self.before) if self.before else len(active)
-        page = self._ledger.page(self._where, limit=size, before=self.before)
+        page = await self._ledger.paced_page(self._where, limit=size, before=self.before)
         stored = {run.id: run for run in page}
         ids = sorted({*stored, *active[max(0, end - size) : end]}, reverse=True)[:size]
         if not ids:

@@ -102,13 +102,16 @@ class RunService:
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         agreed = await self._state_client.read(stale=stale)
+        # In the order of a run's life, so that a run that advances between two reads is not missed.
+        states = [it for it in RunState if it in values_of(state)]
         filters = [
             RunFilter(state=s, reason=r, node=n, trigger=t, since=since, until=until)
-            for s, r, n, t in combinations(state, reason, node, trigger)
+            for s, r, n, t in combinations(states, reason, node, trigger)
         ]
 
-        def page(which: Which, most: int, before: str, **period: datetime) -> Sequence[Run]:
-            found: list[Run] = []
+        async def page(which: Which, most: int, before: str, **period: datetime) -> Sequence[Run]:
+            # By id: a run can match a second filter if it changes between two reads.
+            found: dict[str, Run] = {}
             for where in filters:
                 wanted = msgspec.structs.replace(
                     where,
@@ -117,19 +120,20 @@ class RunService:
                     paused=skipped != "unpaused",
                     **period,
                 )
-                found += self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
-            return sorted(found, key=lambda run: run.id, reverse=True)[:most]
+                runs = await self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
+                found |= {run.id: run for run in runs}
+            return sorted(found.values(), key=lambda run: run.id, reverse=True)[:most]
 
         series: list[Series] = []
         if skipped in {"series", "unpaused"} and not state:
-            shown, series, next_cursor = shorten(page, limit=limit, before=cursor)
+            shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
         else:
             read = partial(page, "others" if skipped == "none" else "all")
             last = agreed.open_runs.get(cursor) or (self._ledger.get(cursor) if cursor else None)
             if job and (last or not cursor):
-                rows = page_in_event_order(read, limit + 1, last)
+                rows = await page_in_event_order(read, limit + 1, last)
             else:  # thousands of jobs can share a time: too many to read for each page
-                rows = read(limit + 1, cursor)
+                rows = await read(limit + 1, cursor)
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
@@ -328,7 +332,7 @@ class RunService:
             told |= report.vitals.progress
         return told
 
-    def rows(
+    async def rows(
         self,
         agreed: ClusterState,
         caller: Caller,
@@ -343,12 +347,14 @@ class RunService:
         `job` may be an id or a name; a name that no job has means deleted jobs that had it.
         """
         where = msgspec.structs.replace(where, job_ids=job_ids_in_reach(agreed, caller))
-        found = [] if job else run_page(agreed, self._ledger, where, limit=limit, before=before)
-        for job_id in job_ids_of(agreed, job) if job else ():
+        found: list[Run] = []
+        for job_id in job_ids_of(agreed, job) if job else ("",):
             of_job = msgspec.structs.replace(where, job_id=job_id)
-            found += run_page(agreed, self._ledger, of_job, limit=limit, before=before)
+            found += await run_page(agreed, self._ledger, of_job, limit=limit, before=before)
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
-        return [run_in_reach(agreed, self._ledger, caller, run) for run in shown]
+        if not caller.is_limited:
+            return shown
+        return [run_in_reach(agreed, self._ledger, caller, run) async for run in paced(shown)]
 
     def row(self, agreed: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
         """Return the row of that id, to whose job the caller may do that. Raises NotFound, Forbidden."""

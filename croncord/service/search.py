@@ -136,7 +136,7 @@ class SearchService:
         while True:
             async with slot():
                 await checkpoint()  # runs without logs are passed over without any waiting
-                rows = scan.next_batch(ROWS_AT_ONCE)
+                rows = await scan.next_batch(ROWS_AT_ONCE)
             async for hit in search.through(_outputs(rows or (), place), place):
                 yield hit
             if search.is_full or rows is None:

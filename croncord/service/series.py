@@ -1,7 +1,8 @@
-"""Long series of skipped ticks in a list of runs, as one entry each. Pure."""
+"""Long series of skipped ticks in a list of runs, as one entry each."""
 
-from collections.abc import Callable, Sequence
-from typing import Final, Literal
+from collections.abc import Awaitable, Sequence
+from datetime import datetime
+from typing import Final, Literal, Protocol
 
 import msgspec
 
@@ -67,17 +68,26 @@ def series_json(series: Series) -> Json:
 
 
 Which = Literal["all", "skipped", "others"]
-Page = Callable[[Which, int, str], Sequence[Run]]
-"""Gives at most so many rows before an id."""
 
 
-def shorten(page: Page, *, limit: int, before: str) -> tuple[list[Run], list[Series], str | None]:
+class Page(Protocol):
+    """Reads runs, newest first."""
+
+    def __call__(
+        self, which: Which, most: int, before: str, **period: datetime
+    ) -> Awaitable[Sequence[Run]]:
+        """Return at most `most` runs with ids below `before`; `period` is `since`, `until` or both."""
+
+
+async def shorten(
+    page: Page, *, limit: int, before: str
+) -> tuple[list[Run], list[Series], str | None]:
     """Return rows and series, and the cursor behind them, None at the end of the list."""
     shown: list[Run] = []
     series: list[Series] = []
     at = before
     while len(shown) + len(series) < limit:
-        rows = page("all", limit - len(shown) - len(series) + LONG, at)
+        rows = await page("all", limit - len(shown) - len(series) + LONG, at)
         count = _until_series(rows)
         taken = rows[: min(count, limit - len(shown) - len(series))]
         shown += taken
@@ -85,9 +95,7 @@ def shorten(page: Page, *, limit: int, before: str) -> tuple[list[Run], list[Ser
             at = taken[-1].id
         if count == len(rows) or len(shown) + len(series) >= limit:
             return shown, series, at if len(taken) < len(rows) else None
-        others = page("others", 1, at)
-        end = others[0].id if others else ""
-        ticks = [run for run in page("skipped", COUNTED_MAX + 1, at) if run.id > end]
+        ticks, end = await _series_from(page, rows[count:], at)
         series.append(
             Series(
                 after=shown[-1].id if shown else "",
@@ -95,10 +103,22 @@ def shorten(page: Page, *, limit: int, before: str) -> tuple[list[Run], list[Ser
                 is_more=len(ticks) > COUNTED_MAX,
             )
         )
-        if not others:
+        if not end:
             return shown, series, None
         at = end + _BEHIND
     return shown, series, at
+
+
+async def _series_from(page: Page, first: Sequence[Run], before: str) -> tuple[list[Run], str]:
+    """Return the skipped runs that begin with `first`, and the id of the run after them, if any."""
+    others = [run for run in first if run.state is not RunState.SKIPPED]
+    if not others:
+        others += await page("others", 1, before)
+        period = {"since": others[0].nominal_time} if others else {}
+        # The runs may have been deleted since the first read.
+        first = await page("skipped", COUNTED_MAX + 1, before, **period) or first
+    end = others[0].id if others else ""
+    return [run for run in first if run.id > end], end
 
 
 def _until_series(rows: Sequence[Run]) -> int:

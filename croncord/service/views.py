@@ -335,14 +335,17 @@ def _last_run(result: JobResult, active: Iterable[Run]) -> LastRun | None:
     return LastRun.of(group.run, summary=summary)
 
 
-def count_states(state: ClusterState) -> dict[str, int]:
-    """Return how many of all jobs are in each state; only the paused and those with open runs are looked at."""
-    counts = Counter(state.last_states)
-    counts["waiting"] += len(state.jobs) - counts.total()
+def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[str, int]:
+    """Return how many of these jobs, or of all jobs for None, are in each state."""
+    counted = state.jobs if job_ids is None else job_ids
+    counts = Counter(
+        state.last_states if job_ids is None else filter(None, map(state.last_state, job_ids))
+    )
+    counts["waiting"] += len(counted) - counts.total()
     busy = _busy_jobs(state.open_runs.values()) | dict.fromkeys(state.paused_jobs, "paused")
-    job_ids = [job_id for job_id in busy if job_id in state.jobs]
-    counts.update(busy[job_id] for job_id in job_ids)
-    counts -= Counter(_last_state(state, job_id) for job_id in job_ids)
+    busy_ids = [job_id for job_id in busy if job_id in counted]
+    counts.update(busy[job_id] for job_id in busy_ids)
+    counts -= Counter(_last_state(state, job_id) for job_id in busy_ids)
     return dict(counts)
 
 

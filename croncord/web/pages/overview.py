@@ -50,7 +50,9 @@ class Overview:
         failures: list[Run] = []
         async for state in paced(TROUBLES):
             where = RunFilter(state=state, since=now - FOR)
-            failures += services.runs.rows(services.replica.state, caller, where, limit=_LIMIT)
+            failures += await services.runs.rows(
+                services.replica.state, caller, where, limit=_LIMIT
+            )
         jobs_total = (await services.jobs.list(caller, limit=1, stale=True))["total"]
         coming = await services.timeline.coming(caller)
         soonest = [*coming["seldom"], *(job for pace in coming["often"] for job in pace["jobs"])]

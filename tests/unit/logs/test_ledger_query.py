@@ -1,5 +1,6 @@
 """Pages of the run records of a set of jobs: their contents, and what they cost in lookups."""
 
+import gc
 import random
 from datetime import timedelta
 
@@ -7,7 +8,7 @@ import pytest
 from test_ledger import START, expected, ledger_at, row
 
 from croncord.logs import ledger_query
-from croncord.logs.store import Reading
+from croncord.logs.store import READERS_MAX, Reading
 from croncord.ports import RunFilter
 
 JOBS = [f"j{number}" for number in range(500)]
@@ -119,3 +120,15 @@ async def test_long_query_has_a_checkpoint_after_each_batch(tmp_path, lookups, m
         await ledger.flush()
         assert await ledger.paced_page(RunFilter(job_ids=TEAM, node="theirs"), limit=10) == []
     assert max(between) < 2 * ledger_query.STEPS_AT_ONCE < sum(between)
+
+
+async def test_pages_free_their_reader_slots_without_a_garbage_collection(tmp_path):
+    async with ledger_at(tmp_path) as ledger:
+        ledger.put([row(minute, job=JOBS[0]) for minute in range(3)])
+        await ledger.flush()
+        gc.disable()
+        try:
+            for where in [RunFilter(), RunFilter(job_ids=TEAM)] * (READERS_MAX + 1):
+                assert len(ledger.page(where, limit=1)) == 1
+        finally:
+            gc.enable()

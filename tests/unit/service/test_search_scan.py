@@ -3,7 +3,6 @@
 from datetime import timedelta
 
 import msgspec
-import pytest
 from many_jobs import row
 from sample_services import VIEWER
 from waiting import eventually
@@ -75,9 +74,7 @@ async def test_run_that_finishes_during_the_search_is_found_once(office, monkeyp
     assert [it.get("run") async for it in found] == [running, None]
 
 
-@pytest.mark.parametrize("indexed_jobs", [0, 200])
-async def test_limited_viewer_finds_only_runs_of_own_jobs(office, monkeypatch, indexed_jobs):
-    monkeypatch.setattr("croncord.service.run_pages._INDEXED_JOBS_MAX", indexed_jobs)
+async def test_limited_viewer_finds_only_runs_of_own_jobs(office):
     await office.job("ours", tags=["team"])
     await office.job("theirs")
     ours = await office.ran("ours", b"needle\n")
