@@ -78,7 +78,7 @@ def decide_due(
         if job.id in postponed:
             continue
         until = now + horizon
-        if job.spec.locks or (job.spec.overlap != "allow" and state.runs_of_job(job.id)):
+        if job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)):
             until = now
             if job.next_due is not None and job.next_due > now:
                 wakes.append(job.next_due)

@@ -11,7 +11,6 @@ from croncord import __version__
 from croncord.domain.delay_alert import WINDOW_MINUTES
 from croncord.domain.fields import write_fields
 from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
 from croncord.domain.ticks import undecided_ticks
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
@@ -60,10 +59,7 @@ class CatchUp(View, frozen=True, kw_only=True):
 def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
     """Return the jobs behind, those longest behind first, at most 100."""
     behind, _ = state.due_jobs(now - timedelta(seconds=LATE_SECONDS), _JOBS_MAX)
-    waiting: dict[str, int] = {}
-    for run in state.open_runs.values():
-        if run.trigger is Trigger.CATCH_UP and run.state is RunState.PENDING:
-            waiting[run.job_id] = waiting.get(run.job_id, 0) + 1
+    waiting = state.pending_catch_ups()
     jobs = {job.id: job for job in behind}
     jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
     return [_behind(job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)]

@@ -36,7 +36,7 @@ class _Stretch(NamedTuple):
 
 def asked_for(state: ClusterState, job: Job) -> datetime | None:
     """Return the earliest time to come at which somebody wants a run of the job."""
-    return min((run.due_at for run in state.runs_of_job(job.id) if run.is_later), default=None)
+    return min((run.due_at for run in state.later_runs(job.id)), default=None)
 
 
 class OpenTicks:

@@ -105,7 +105,7 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
 
 def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
     """Return runs that wait for a time that somebody asked for."""
-    later = [run for run in state.open_runs.values() if run.is_later]
+    later = [run for job_id in state.jobs_with_later_runs() for run in state.later_runs(job_id)]
     jobs = ((run, state.jobs.get(run.job_id)) for run in later)
     seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
     first = nsmallest(_SELDOM_TOLD, seen, key=lambda it: (it[1], it[0].name))

@@ -38,8 +38,6 @@ class _Indexes:
         self.unclaimed: _Groups[str] = _Groups()
         self.queued_for: _Groups[str] = _Groups()
         self.by_flow: _Groups[str] = _Groups()
-        self.by_upstream: _Groups[str] = _Groups()
-        self.running: _Groups[str] = _Groups()
         self.later: _Groups[str] = _Groups()
         self.catching_up: _Groups[str] = _Groups()
         self.deferred: _Groups[str] = _Groups()
@@ -85,12 +83,8 @@ class _Indexes:
         yield from self._places_by_kind(run)
 
     def _places_by_kind(self, run: Run) -> Iterator[tuple[_Groups[Any], object]]:
-        if run.upstream:
-            yield self.by_upstream, run.upstream
         if run.is_later:
             yield self.later, run.job_id
-        elif run.state is RunState.RUNNING:
-            yield self.running, run.job_id
         if run.trigger is Trigger.CATCH_UP and run.state is RunState.PENDING:
             yield self.catching_up, run.job_id
         if run.waits_deferred:
@@ -156,10 +150,6 @@ class OpenRuns(RecentRuns):
         """Return the ids of the jobs that have open runs."""
         return self._open.versions.keys()
 
-    def is_running(self, job_id: str) -> bool:
-        """Whether a node has claimed an open run of the job."""
-        return job_id in self._open.running
-
     def pending_catch_ups(self) -> dict[str, int]:
         """Return the number of pending catch-up runs by job id."""
         return {job_id: len(runs) for job_id, runs in self._open.catching_up.items()}
@@ -167,10 +157,6 @@ class OpenRuns(RecentRuns):
     def runs_of_flow(self, flow_id: str) -> Collection[Run]:
         """Return the open runs of a workflow run."""
         return self._open.by_flow.runs(flow_id)
-
-    def runs_after(self, run_id: str) -> Collection[Run]:
-        """Return the open runs that the end of this run triggered."""
-        return self._open.by_upstream.runs(run_id)
 
     def runs_of_node(self, name: str) -> list[Run]:
         """Return a copy of the open runs that are assigned to a node."""

@@ -50,12 +50,12 @@ def as_later(run: Run, at: datetime, environment: dict[str, str]) -> Run:
 
 def has_many_later(state: ClusterState, job: Job) -> bool:
     """Whether no more runs of a job may wait for their time."""
-    return sum(run.is_later for run in state.runs_of_job(job.id)) >= LATER_MAX
+    return len(state.later_runs(job.id)) >= LATER_MAX
 
 
 def is_queue_full(state: ClusterState, job: Job) -> bool:
     """Whether the job can take no more runs."""
-    return state.level >= 4 and len(state.runs_of_job(job.id)) >= QUEUE_MAX
+    return state.level >= 4 and state.count_runs(job.id) >= QUEUE_MAX
 
 
 def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool:
