@@ -6,7 +6,7 @@ not await.
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,6 +29,10 @@ class Reading:
     def __init__(self, transaction: Any, tables: dict[str, Any]) -> None:
         self._transaction = transaction
         self._tables = tables
+
+    def close(self) -> None:
+        """Drop the transaction: even after its end, it occupies a reader slot until it is freed."""
+        self._transaction = None
 
     @property
     def id(self) -> int:
@@ -147,8 +151,11 @@ class Store:
         """See one snapshot. Raises StoreError when the disk refuses, DamagedFileError for a bad file."""
         self._check_file()
         try:
-            with self._environment.begin() as transaction:
-                yield Reading(transaction, self._environment.tables)
+            with (
+                self._environment.begin() as transaction,
+                closing(Reading(transaction, self._environment.tables)) as reading,
+            ):
+                yield reading
         except (LmdbError, SystemError, OSError) as error:
             raise _explained(error, self.path) from error
 
