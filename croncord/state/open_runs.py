@@ -180,7 +180,7 @@ class OpenRuns(RecentRuns):
 
     def approval_deadlines(self) -> Iterator[tuple[datetime, str]]:
         """Yield the expiry time and the id of each run that awaits approval, earliest first."""
-        return iter(self._open.approvals)
+        yield from self._open.approvals
 
     def lock_blocker(
         self,
