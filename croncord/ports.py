@@ -283,6 +283,9 @@ class LedgerPages(Protocol):
     async def days(self) -> dict[str, tuple[int, int]]:
         """Return the number of rows of each UTC day, `YYYYMMDD`, and their checksum."""
 
+    async def parts(self, day: str) -> dict[str, tuple[int, int]]:
+        """Return the same for the parts of one day, by ID prefix. Raises Invalid."""
+
     async def rows_from(self, first: str, last: str) -> list[Run]:
         """Return some hundred rows from the id `first` to below `last`, oldest first."""
 

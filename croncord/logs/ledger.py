@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 
 from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary
+from croncord.errors import FieldError, Invalid
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore
 from croncord.logs.job_limits import Keep, excess_records
@@ -182,7 +183,11 @@ class RunLedger(DayStore[Run | None]):
         return await super().days() if stored is None else stored
 
     async def parts(self, day: str) -> Digests:
-        """Return the same as `days` for the parts of one day, by ID prefix."""
+        """Return the same as `days` for the parts of one day, by ID prefix. Raises Invalid."""
+        try:
+            day_ids(day)
+        except (ValueError, OverflowError):
+            raise Invalid([FieldError("day", "must be in YYYYMMDD format")]) from None
         stored = self._stored_digests(lambda reading: stored_parts(reading, day))
         if stored is not None:
             return stored

@@ -1,15 +1,18 @@
 """Rows of the ledger that this node lacks are taken from the others.
 
-A row that says `lost` gives way to one that knows better.
+Of a day that differs, only the parts that differ are fetched. A row that says `lost` gives way
+to one that knows better.
 """
 
 from collections.abc import Callable, Mapping
 from datetime import datetime
+from itertools import groupby
 from typing import Final, Protocol
 
 from croncord.clock import Clock
 from croncord.domain.lifecycle import RunState
 from croncord.domain.run import Run
+from croncord.errors import NotFound
 from croncord.logs.backfill_from_peers import Filler
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import day_ids, stored_bytes
@@ -22,6 +25,9 @@ class LedgerPeers(Protocol):
 
     async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
         """Ask how many rows of each day it has, and their checksum."""
+
+    async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
+        """Ask the same for the parts of a day, by ID prefix. Older releases answer NotFound."""
 
     async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
         """Ask for rows from the id `first` to below `last`, oldest first, as many as fit."""
@@ -53,7 +59,22 @@ class LedgerFiller(Filler):
         return await self._peers.ledger_days(address)
 
     async def _fill_day(self, address: str, day: str) -> int:
+        ranges = await self._differing_ranges(address, day)
+        return sum([await self._fill_range(address, first, last) for first, last in ranges])
+
+    async def _differing_ranges(self, address: str, day: str) -> list[tuple[str, str]]:
+        """Return the ranges of IDs in which the other node has different records."""
         first, last = day_ids(day)
+        try:
+            theirs = await self._peers.ledger_parts(address, day)
+        except NotFound:
+            return [(first, last)]
+        ours = await self._ledger.parts(day)
+        groups = groupby(sorted(theirs), key=lambda prefix: theirs[prefix] != ours.get(prefix))
+        differing = [list(prefixes) for differs, prefixes in groups if differs]
+        return [(max(first, group[0]), min(last, f"{group[-1]}~")) for group in differing]
+
+    async def _fill_range(self, address: str, first: str, last: str) -> int:
         taken = 0
         while rows := await self._peers.ledger_rows(address, first, last):
             lacking = [run for run in rows if self._is_news(run)]

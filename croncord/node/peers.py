@@ -196,6 +196,13 @@ class HttpPeers:
         answer = await self._call("GET", node_http, "ledger/days", read_seconds=WORK_SECONDS)
         return _decoded(_decode_days, answer, node_http)
 
+    async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
+        """Ask the same for the parts of a day, by ID prefix. Older releases answer NotFound."""
+        answer = await self._call(
+            "GET", node_http, "ledger/parts", query={"day": day}, read_seconds=WORK_SECONDS
+        )
+        return _decoded(_decode_days, answer, node_http)
+
     async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
         """Ask for rows from the id `first` to below `last`, oldest first, as many as fit."""
         query = {"first": first, "last": last}

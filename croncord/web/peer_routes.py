@@ -115,6 +115,7 @@ def peer_routes(
         web.post(f"{PREFIX}/freeze", calls.freeze),
         web.post(f"{PREFIX}/search", calls.search),
         web.get(f"{PREFIX}/ledger/days", calls.ledger_days),
+        web.get(f"{PREFIX}/ledger/parts", calls.ledger_parts),
         web.get(f"{PREFIX}/ledger/rows", calls.ledger_rows),
         web.get(f"{PREFIX}/audit/days", calls.audit_days),
         web.get(f"{PREFIX}/audit/entries", calls.audit_entries),
@@ -233,6 +234,12 @@ class _Calls:
         if self._ledger is None:
             raise NotFound("this node stores no run history")
         return _answer(await self._ledger.days())
+
+    async def ledger_parts(self, request: web.Request) -> web.StreamResponse:
+        self._check_without_body(request)
+        if self._ledger is None:
+            raise NotFound("this node stores no run history")
+        return _answer(await self._ledger.parts(request.query.get("day", "")))
 
     async def ledger_rows(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)

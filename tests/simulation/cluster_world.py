@@ -137,6 +137,9 @@ class SimulatedPeers:
     async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
         return await self._ask(node_http, lambda node: node.ledger.day_counts())
 
+    async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
+        raise NotFound(f"the simulated node {node_http} compares {day} only as a whole day")
+
     async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
         return await self._ask(node_http, lambda node: tuple(node.ledger.rows(first, last)))
 

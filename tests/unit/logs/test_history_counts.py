@@ -14,7 +14,7 @@ from test_log_retention import NOW, OtherLedger, row
 from croncord.clock import ManualClock
 from croncord.domain import model
 from croncord.domain.lifecycle import RunState
-from croncord.errors import StoreError
+from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs import ledger as ledger_module
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
@@ -212,6 +212,20 @@ async def test_a_pass_without_changes_reads_nothing_per_job(tmp_path, local, rea
         assert ledger.get(old.id) is None
 
 
+class CountingPeer(OtherLedger):
+    records = 0
+
+    async def ledger_rows(self, address, first, last):
+        runs = await super().ledger_rows(address, first, last)
+        self.records += len(runs)
+        return runs
+
+
+class OlderPeer(CountingPeer):
+    async def ledger_parts(self, _address, _day):
+        raise NotFound("no such route")
+
+
 async def fill(ledger, peer):
     filler = LedgerFiller(
         ledger,
@@ -221,6 +235,19 @@ async def fill(ledger, peer):
         oldest=lambda: NOW - timedelta(days=90),
     )
     assert await filler.fill()
+
+
+@pytest.mark.parametrize(("peer_type", "most"), [(CountingPeer, 25), (OlderPeer, 1000)])
+async def test_only_the_differing_parts_of_a_day_are_fetched(tmp_path, peer_type, most):
+    runs = [row(0, minute=n) for n in range(1000)]
+    around_midnight = (900, 901)
+    held = [run for n, run in enumerate(runs) if n not in (0, 500, *around_midnight)]
+    async with ledger_at(tmp_path / "a", held) as ledger, ledger_at(tmp_path / "b", runs) as other:
+        await fill(ledger, peer := peer_type(other))
+        assert await ledger.days() == await other.days()
+        assert peer.records <= most
+        with pytest.raises(Invalid):
+            await ledger.parts("yesterday")
 
 
 async def test_the_scrub_finds_a_corrupted_record_and_it_is_fetched_again(tmp_path, local):

@@ -211,6 +211,9 @@ class OtherLedger:
     async def ledger_days(self, _address):
         return await self._ledger.days()
 
+    async def ledger_parts(self, _address, day):
+        return await self._ledger.parts(day)
+
     async def ledger_rows(self, _address, first, last):
         self.pages += 1
         return await self._ledger.rows_from(first, last)
