@@ -177,6 +177,9 @@ class RunLogs(ScriptOutputs, Protocol):
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
 
+    async def absence(self, key: LogKey, closed: LogInfo, holders: Sequence[str]) -> Absence | None:
+        """Return why no holder provides a log that this node lacks; None if one of them does."""
+
     def is_deleted(self, key: LogKey) -> bool:
         """Whether this node does not store the log because disk space or retention did not allow it."""
 

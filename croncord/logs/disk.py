@@ -3,7 +3,7 @@
     index   jrn   sequence          -> what came in during one commit window
             run   output            -> its row once it is sealed; the whole output when it is small
             act   output            -> its row while it is not
-            cfg   name              -> format version, next journal sequence
+            cfg   name              -> format version, next journal sequence, days that have blocks
     blocks  of a day: output, offset -> about 128 KiB of frames, compressed
 
 Blocks are committed before the index. A crash between leaves some bytes in blocks and in the
@@ -54,6 +54,7 @@ INLINE_BYTES_MAX: Final = 1024
 _NOTHING = b""
 _NEXT = b"next"
 _FLOOR = b"floor"
+_DAY = b"day/"
 _NO_KEY = b"\xff"
 """Comes after every key that is used."""
 
@@ -152,6 +153,9 @@ class Disk:
                 table, other = (ROWS, UNSEALED) if row.sealed else (UNSEALED, ROWS)
                 index.put(table, raw_key, pack_row(row))
                 index.delete(other, raw_key)
+            for day in {_DAY + day_of(raw_key).encode() for raw_key, _ in batch.blocks}:
+                if index.get(SETTINGS, day) is None:
+                    index.put(SETTINGS, day, _NOTHING)
             if batch.floor:
                 index.put(SETTINGS, _FLOOR, batch.floor)
             if entry is not None:
@@ -199,6 +203,12 @@ class Disk:
         """Return the key before which nothing is held because there was no room."""
         with self.index.read() as reading:
             return reading.get(SETTINGS, _FLOOR) or b""
+
+    def has_vanished(self, day: str) -> bool:
+        """Whether blocks were written to a day whose directory no longer exists."""
+        with self.index.read() as reading:
+            had_blocks = reading.get(SETTINGS, _DAY + day.encode()) is not None
+        return had_blocks and not (self.root / day).is_dir()
 
     def journal(self) -> list[tuple[int, bytes]]:
         """Return the journal's entries with their sequence, oldest first."""

@@ -7,7 +7,9 @@ from typing import Literal
 
 from croncord.domain.run import LogInfo, milliseconds
 from croncord.errors import CronCordError, FieldError, Invalid, NotFound, StoreError, Unreachable
+from croncord.logs.absence import Locator, Query
 from croncord.logs.blocks import DAMAGED_HINT
+from croncord.logs.copying import Reach
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import (
     ChunkDecoder,
@@ -18,7 +20,7 @@ from croncord.logs.reading import (
 )
 from croncord.logs.search import LocalSearch
 from croncord.logs.upstream import Upstream
-from croncord.ports import LogChunk, LogKey, LogStatus, Peers, SearchAnswer, SearchOrder
+from croncord.ports import Absence, LogChunk, LogKey, LogStatus, Peers, SearchAnswer, SearchOrder
 
 _Source = Callable[[int], AsyncIterator[bytes]]
 
@@ -111,6 +113,15 @@ class LogStore:
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
         """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
         return await self.local.whole(keys)
+
+    async def absence(self, key: LogKey, closed: LogInfo, holders: Sequence[str]) -> Absence | None:
+        """Return why no holder provides a log that this node lacks; None if one of them does."""
+        if self._peers is None:
+            return None
+        others = [name for name in holders if name != self._node]
+        query = Query(others, closed, self.is_deleted(key) if self._node in holders else None)
+        found = await Locator(Reach(self._peers, self._address_of)).absences({key: query})
+        return found.get(key)
 
     def is_deleted(self, key: LogKey) -> bool:
         """Whether this node does not store the log because disk space or retention did not allow it."""

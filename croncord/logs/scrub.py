@@ -88,8 +88,9 @@ class Scrub:
             await self._read_logs(await self._days())
 
     async def scrub_at_startup(self) -> None:
-        """Read all logs if a file was set aside, else the newest of a small store. Raises as `scrub`."""
-        if any(self._local.disk.root.glob(f"{DAMAGED}*")):
+        """Read all logs if a file was lost, else the newest of a small store. Raises as `scrub`."""
+        disk = self._local.disk
+        if any(disk.root.glob(f"{DAMAGED}*")) or any(map(disk.has_vanished, await self._days())):
             await self.scrub()
         elif self._is_small() and await self._is_index_intact():
             await self._read_logs((await self._days())[:NEWEST_DAYS])

@@ -17,8 +17,6 @@ from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
-from croncord.logs.absence import Locator, Query
-from croncord.logs.copying import Reach
 from croncord.pacing import paced
 from croncord.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.run_files import StoredFiles
@@ -396,26 +394,19 @@ class RunService:
         """Return, by attempt, why a closed log has no copy. `copies` has the holders of each attempt."""
         logs = [(each.number, each.replicas, each.log) for each in run.attempts]
         logs.append((run.attempt, run.replicas, run.log))
-        queries = {
-            LogKey(run.id, number): self._query(LogKey(run.id, number), replicas, log)
+        found = {
+            number: await self._absence(LogKey(run.id, number), replicas, log)
             for (number, replicas, log), holders in zip(logs, copies, strict=True)
             if log.sha256 and not holders
         }
-        if not queries or self._peers is None:
-            return {}
-        nodes = self._state_client.state.nodes
-        addresses = {name: nodes[name].http for name in members_of(self._state_client.state)}
+        return {number: reason for number, reason in found.items() if reason is not None}
+
+    async def _absence(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Absence | None:
         try:
             async with asyncio.timeout(COPIES_SECONDS):
-                found = await Locator(Reach(self._peers, addresses.get)).absences(queries)
+                return await self._logs.absence(key, log, self._holders(key.run_id, replicas))
         except TimeoutError:
-            found = dict.fromkeys(queries, Absence.UNREACHABLE)
-        return {key.attempt: reason for key, reason in found.items()}
-
-    def _query(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Query:
-        holders = self._holders(key.run_id, replicas)
-        others = [name for name in holders if name != self._name]
-        return Query(others, log, self._logs.is_deleted(key) if self._name in holders else None)
+            return Absence.UNREACHABLE
 
     async def _held_by(self, name: str, key: LogKey) -> LogStatus | None:
         if name == self._name:

@@ -125,6 +125,21 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is missing {{ $value }} run log replicas'
 
+      - alert: CronCordLogsLost
+        expr: >-
+          croncord_output_given_up{reason="lost"}
+          > min_over_time(croncord_output_given_up{reason="lost"}[1d])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} found that no node has the logs of {{ $value }} runs'
+
+      - alert: CronCordLeaderStalled
+        expr: increase(croncord_leader_stall_transfers_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} gave up leadership because its event loop stalled'
+
       - alert: CronCordOutputDropped
         expr: >-
           increase(croncord_output_dropped_bytes_total[1h]) > 0

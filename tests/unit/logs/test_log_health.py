@@ -57,3 +57,13 @@ async def test_a_day_that_disappears_is_scrubbed_at_once(tmp_path):
         scrubbing.cancel()
         await asyncio.wait([scrubbing])
     assert passes == [[], [KEY]]
+
+
+async def test_a_day_that_disappeared_while_the_node_was_down_is_found(tmp_path, monkeypatch):
+    monkeypatch.setattr("croncord.logs.scrub.SMALL_INDEX_LOGS", 0)
+    async with store_at(tmp_path) as store:
+        await write(store, KEY, numbered(20000) + end())
+    shutil.rmtree(tmp_path / day_of(pack(KEY)))
+    async with store_at(tmp_path) as store:
+        await Scrub(store.local).scrub_at_startup()
+        assert store.local.damaged == [KEY]

@@ -71,6 +71,8 @@ class Node(Member):
             held=self.store.local,
         )
         self._stop_keeping = keeper.start()
+        latest = {run.id: run for run in self.agreed.cluster.rows}
+        keeper._consider(latest.values())  # in place of the survey
         reach = {"peers": self.peers, "address_of": self._addresses.get, "clock": SystemClock()}
         self.closer = OutputCloser(**common, **reach)
         self.confirming = Confirming(**common, **reach)
