@@ -125,7 +125,6 @@ class StateClient:
         With `for_change`, in what is marked `again_if_deposed`, a leader does not ask the others whether it
         still leads: the change tells.
         """
-        await checkpoint()  # the barrier need not wait, and loops over pages call this each time
         if for_change:
             _own_term.set(self.replica.own_term())
         if not stale and not (for_change and _own_term.get()):
@@ -136,6 +135,8 @@ class StateClient:
                 stale = True
             else:
                 _own_read.set((caller_check.get(), asked_at))
+        # A barrier may not wait at all, or release many requests at once.
+        await checkpoint()
         note = read_note.get()
         if stale and note is not None:
             note.own_copy = True

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Sequence
 from aiohttp import web
 
 from croncord.addresses import Network
+from croncord.pacing import ReadBudget
 from croncord.service import Services
 from croncord.web.api.body import JSON_BYTES_MAX
 from croncord.web.api.metrics import REQUESTS, RequestTally
@@ -20,6 +21,7 @@ from croncord.web.middleware import (
     tell_errors,
 )
 from croncord.web.parts import SERVICES, SITE, Site
+from croncord.web.reads import READS, limit_reads
 from croncord.web.routes import with_any_names
 from croncord.web.stream import end_streams_on_shutdown
 
@@ -51,6 +53,7 @@ def create_app(
             check_site,
             take_form,
             check_caller,
+            limit_reads,
         ],
         client_max_size=JSON_BYTES_MAX + FORM_OVERHEAD_BYTES,
     )
@@ -61,6 +64,7 @@ def create_app(
         trusted_proxies=trusted_proxies,
     )
     app[REQUESTS] = requests
+    app[READS] = ReadBudget()
     app.on_response_prepare.append(set_headers)
     end_streams_on_shutdown(app)
     end_waits_on_shutdown(app)

@@ -21,6 +21,7 @@ from croncord.web.parts import is_api
 
 _log = logging.getLogger(__name__)
 _RETRY_AFTER_SECONDS = 1
+_WITH_RETRY_AFTER = frozenset({429, 503})
 _ERRORS_MAX = 100
 _DETAIL_CHARACTERS_MAX = 8000
 _MESSAGE_CHARACTERS_MAX = 2000
@@ -138,7 +139,7 @@ async def answer(
 
 def _headers(error: Exception, problem: Problem) -> dict[str, str]:
     headers: dict[str, Any] = {}
-    if problem.status == web.HTTPTooManyRequests.status_code:
+    if problem.status in _WITH_RETRY_AFTER:
         headers["Retry-After"] = str(getattr(error, "retry_after_seconds", _RETRY_AFTER_SECONDS))
     if isinstance(error, web.HTTPMethodNotAllowed):
         headers["Allow"] = ", ".join(sorted(error.allowed_methods))

@@ -16,7 +16,7 @@ from croncord.web import auth, errors
 from croncord.web.api.body import BODY_SECONDS
 from croncord.web.forms import ANONYMOUS_LIMIT, brings_files, drop_stored, form_of, limit_form
 from croncord.web.host_check import check_host, check_origin, is_own_machine
-from croncord.web.parts import SERVICES, SITE, is_api, is_public, path_for_logs
+from croncord.web.parts import SERVICES, SITE, has_left, is_api, is_public, path_for_logs
 from croncord.web.stream import stream_ended
 from croncord.web.uploads import check_upload
 from croncord.web.visit import lead_back, visit_of
@@ -122,7 +122,7 @@ def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
                 raise
             return await errors.answer(request, error, error_page)
         except Exception as error:  # noqa: BLE001  # the fallback: a 500 with a number, logged
-            if isinstance(error, ConnectionError) and _has_left(request):
+            if isinstance(error, ConnectionError) and has_left(request):
                 return web.Response(status=400)  # nobody is left to read it; it is counted
             return await errors.answer(request, error, error_page)
 
@@ -196,10 +196,6 @@ async def set_headers(request: web.Request, response: web.StreamResponse) -> Non
     note = request.get(_NOTE)
     if note is not None and note.own_copy:
         response.headers["Croncord-Stale"] = str(freshness["stale_seconds"])
-
-
-def _has_left(request: web.Request) -> bool:
-    return request.transport is None or request.transport.is_closing()
 
 
 def _header_text(name: str) -> str:

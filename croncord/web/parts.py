@@ -63,6 +63,11 @@ def is_public(path: str) -> bool:
     return path in PUBLIC_PATHS or path.startswith(PUBLIC_PREFIXES)
 
 
+def has_left(request: web.Request) -> bool:
+    """Whether the client has closed its connection."""
+    return request.transport is None or request.transport.is_closing()
+
+
 def is_api(path: str) -> bool:
     """Whether a program asks, which wants JSON even for errors."""
     return path.startswith(("/api/", "/internal/")) or path in {"/healthz", "/readyz", "/metrics"}

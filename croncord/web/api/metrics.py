@@ -6,8 +6,9 @@ from typing import Final
 
 from aiohttp import web
 
-from croncord.metrics import Family, Measure, counter, exposition
+from croncord.metrics import Family, Measure, counter, exposition, gauge
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery
+from croncord.web.reads import READS
 
 _TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 _METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"})
@@ -55,6 +56,11 @@ async def metrics(call: Call[NoQuery]) -> web.Response:
     families = [
         *call.services.figures.families(call.caller),
         *call.request.app[REQUESTS].families(),
+        gauge(
+            "croncord_http_reads_queued",
+            "GET requests that wait because reads have used their share of this node's time",
+            call.request.app[READS].queued,
+        ),
     ]
     for measure in call.request.app.get(MEASURES, ()):
         families += measure()

@@ -1,0 +1,55 @@
+"""Admission of read requests, so that no number of readers delays a run.
+
+Changes, pings, webhooks, health checks and requests from other nodes are never queued here.
+"""
+
+import asyncio
+from typing import Final
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from croncord.errors import NotReady
+from croncord.pacing import ReadBudget
+from croncord.web import auth
+from croncord.web.parts import has_left, is_public
+
+READS: web.AppKey[ReadBudget] = web.AppKey("reads", ReadBudget)
+
+WAIT_SECONDS: Final = 10.0
+REFRESH_WAIT_SECONDS: Final = 2.0
+"""An open page still shows its last content, so its refresh is rejected first."""
+
+_ADMITTED_AT_ONCE: Final = frozenset({"/metrics", "/pulse"})
+"""These show whether the node is overloaded or down."""
+
+
+class Overloaded(NotReady):
+    """Reads arrive faster than this node can answer them."""
+
+    title = "Too busy"
+    retry_after_seconds = 5
+
+
+@web.middleware
+async def limit_reads(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Run a read within the node's budget for reads. Raises Overloaded if it cannot start in time."""
+    if request.method not in auth.SAFE_METHODS or is_public(request.path):
+        return await handler(request)
+    budget = request.app[READS]
+    if request.path not in _ADMITTED_AT_ONCE:
+        seconds = REFRESH_WAIT_SECONDS if "X-Croncord-Live" in request.headers else WAIT_SECONDS
+        try:
+            async with asyncio.timeout(seconds):
+                await budget.admit(auth.caller_name(request))
+        except TimeoutError:
+            raise Overloaded(
+                f"this node has more read requests than it can answer; this one waited {seconds:.0f} "
+                "seconds. Scheduled runs are not affected",
+                hint="Try again in a few seconds, or use another node.",
+            ) from None
+        if has_left(request):
+            raise ConnectionResetError
+        auth.confirm(request)
+    with budget.charged():
+        return await handler(request)
