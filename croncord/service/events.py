@@ -52,7 +52,7 @@ class EventFeed:
         """Call the listener for each event about what exists for the caller."""
 
         def tell(event: Event) -> None:
-            if _sees(self._replica.state, caller, event):
+            if sees_event(self._replica.state, caller, event):
                 listener(event)
 
         return self.listen(tell)
@@ -88,7 +88,8 @@ class EventFeed:
             listener(event)
 
 
-def _sees(state: ClusterState, caller: Caller, event: Event) -> bool:
+def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
+    """Whether the event concerns something that the caller can see."""
     if event["kind"] == "job":
         return caller.may_job("read", event["tags"])
     if "job_id" in event:

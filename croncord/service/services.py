@@ -32,6 +32,7 @@ from croncord.service.job_check import SyntaxCheck
 from croncord.service.jobs import JobService
 from croncord.service.join_tokens import JoinTokenService
 from croncord.service.level import LevelService
+from croncord.service.live_pages import LivePages
 from croncord.service.membership import MembershipService
 from croncord.service.metrics import MetricsService
 from croncord.service.node_secrets import NodeSecretsService
@@ -91,6 +92,7 @@ class Services:
         self.replica = replica
         self.logs = logs
         self._events = EventFeed(replica)
+        self.live = LivePages(replica, self._events)
         self.audit = AuditService(state_client, audit)
         self.audit_events = AuditEvents(state_client)
         self.audit_verifier = AuditVerifier(state_client, name, audit, peers)

@@ -7,6 +7,8 @@ cannot be sent by a foreign page and needs none.
 
 import hashlib
 import hmac
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from aiohttp import web
 
@@ -34,6 +36,16 @@ def caller(request: web.Request) -> Caller:
             "authentication required", hint="Sign in, or send `Authorization: Bearer TOKEN`."
         )
     return found
+
+
+@contextmanager
+def acting_as(request: web.Request, other: Caller) -> Iterator[None]:
+    """Handle an authenticated request as another caller for a while."""
+    own, request[_CALLER] = request[_CALLER], other
+    try:
+        yield
+    finally:
+        request[_CALLER] = own
 
 
 def caller_name(request: web.Request) -> str:

@@ -207,6 +207,7 @@ NO_PAGES = {
     "GET /static/{hash}/{name}",
     "GET /favicon.ico",
     "GET /pulse",
+    "GET /live",
     "GET /jobs/preview",
     "GET /runs/{run}/output",
     "GET /jobs/bulk/{action}",

@@ -18,6 +18,7 @@ from croncord.web.pages.imports import ImportPage
 from croncord.web.pages.job import JobPage
 from croncord.web.pages.job_addresses import JobAddressesPage
 from croncord.web.pages.jobs import JobList
+from croncord.web.pages.live import ChangeStream, SharedPages
 from croncord.web.pages.login import Door
 from croncord.web.pages.logs import LogSearch
 from croncord.web.pages.nodes import NodePages
@@ -44,6 +45,7 @@ def page_routes(frame: Frame) -> list[web.RouteDef]:
     """Return the routes of all pages; fixed paths come before those with a name in them."""
     pages = (
         Chrome,
+        ChangeStream,
         Door,
         ProviderDoor,
         Overview,
@@ -80,5 +82,5 @@ def setup_pages(app: web.Application, services: Services, logs: RunLogs) -> None
     frame = Frame(services, logs)
     app[FRAME] = frame
     setup_templates(app)
-    app.middlewares.append(check_repeated_parameters)
+    app.middlewares.extend([check_repeated_parameters, SharedPages(frame).middleware])
     app.add_routes(with_any_names(page_routes(frame)))

@@ -26,7 +26,7 @@ from croncord.web.diff import Comparison, compare
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages import parameter_rows
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.frame import Frame, is_refresh, see_other
 from croncord.web.pages.job_form import (
     Typed,
     errors_by_field,
@@ -230,7 +230,7 @@ class JobEditor:
         verdict = await self._frame.services.jobs.validate(caller, fields)
         if request.headers.get("X-Croncord-Live") == "script":
             return self._frame.fragment(request, "script_findings.html", {"verdict": verdict})
-        if "X-Croncord-Live" in request.headers:
+        if is_refresh(request):
             found = [FieldError(e["field"], e["message"]) for e in verdict["errors"]]
             return self._frame.fragment(
                 request,
@@ -259,7 +259,7 @@ class JobEditor:
             told = FieldError("", f"{sentence(error.message)} {error.hint}".strip())
             typed.problems = list(error.errors) if isinstance(error, Invalid) else [told]
             trouble = Trouble(error.status, "Test run not started", "")
-        if "X-Croncord-Live" in request.headers:
+        if is_refresh(request):
             context = {"trial": trial, "problems": typed.problems}
             return self._frame.fragment(request, "trial.html", context)
         return await self._form(request, typed, ref=ref, trouble=trouble, trial=trial)

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache, lru_cache
+from itertools import islice
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -17,6 +18,7 @@ import croncord
 from croncord.domain import job_fields
 from croncord.domain.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
+from croncord.pacing import checkpoint
 from croncord.ports import RunLogs
 from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
@@ -32,6 +34,7 @@ ZONE, NOTE = "croncord_zone", "croncord_note"
 _YEAR_SECONDS = 365 * 86400
 _NOTE_SECONDS = 60
 _OTHERS = 8
+_PIECES_AT_ONCE = 50
 _UPSTREAM_NAMED = 3
 _CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
 _INDENTATION = re.compile(r"^[ \t]+", re.MULTILINE)
@@ -124,8 +127,14 @@ class Frame:
         status: int = 200,
     ) -> web.Response:
         """Render a whole page; the note of the last action is shown once."""
-        response = self.fragment(request, template, context, status=status)
-        if NOTE in request.cookies and "X-Croncord-Live" not in request.headers:
+        merged = {**self._common(request), **(context or {})}
+        pieces = aiohttp_jinja2.get_env(request.app).get_template(template).generate(merged)
+        text: list[str] = []
+        while batch := list(islice(pieces, _PIECES_AT_ONCE)):
+            text += batch
+            await checkpoint()
+        response = web.Response(text="".join(text), content_type="text/html", status=status)
+        if NOTE in request.cookies and not is_refresh(request):
             response.del_cookie(NOTE, path="/")
         return response
 
@@ -165,7 +174,7 @@ class Frame:
             "here": request.path_qs,
             "path": request.path,
             "query": request.query,
-            "note": unquote(request.cookies.get(NOTE, ""))[:3000],
+            "note": "" if is_refresh(request) else unquote(request.cookies.get(NOTE, ""))[:3000],
             "croncord_version": croncord.__version__,
             "fmt": format,
             "job_fields": job_fields,
@@ -232,6 +241,11 @@ class Pulse:
             return []
         found = [peer for peer in self.members if peer["name"] != self.node and peer["http"]]
         return sorted(found, key=lambda peer: not peer["up"])[:_OTHERS]
+
+
+def is_refresh(request: web.Request) -> bool:
+    """Whether a script of an open page sent the request, and not the user's navigation."""
+    return "X-Croncord-Live" in request.headers
 
 
 def signed_in(request: web.Request) -> Caller | None:

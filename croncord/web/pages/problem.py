@@ -6,7 +6,7 @@ from aiohttp import web
 
 from croncord.web.errors import Problem
 from croncord.web.forms import form_of, starts_run
-from croncord.web.pages.frame import FRAME, see_other
+from croncord.web.pages.frame import FRAME, is_refresh, see_other
 from croncord.web.pages.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.sign_in import show_sign_in
 
@@ -32,7 +32,7 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
         "problem": problem,
         "again": again,
         "is_form": request.method == "POST",
-        "is_refresh": "X-Croncord-Live" in request.headers,
+        "is_refresh": is_refresh(request),
     }
     return await frame.page(request, "problem.html", context, status=problem.status)
 

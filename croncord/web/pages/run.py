@@ -12,7 +12,7 @@ from croncord.web.durations import usual
 from croncord.web.format import duration, instant, person, seconds_between, sentence
 from croncord.web.forms import form_of
 from croncord.web.output import Output
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.frame import Frame, is_refresh, see_other
 from croncord.web.pages.log_window import read_window, wanted_lines
 from croncord.web.pages.output import wanted_attempt
 from croncord.web.query import address, job_path
@@ -60,7 +60,7 @@ class RunPage:
         wanted = wanted_lines(dict(request.query))
         job = await self._job(request, run)
         is_open = run["state"] in OPEN_STATES
-        window = await read_window(output, wanted, is_brief="X-Croncord-Live" in request.headers)
+        window = await read_window(output, wanted, is_brief=is_refresh(request))
         progress = window.progress if window.progress is not None else run["messages"]["progress"]
         recent = (
             await services.runs.recent(caller, [run["job_id"]]) if run["state"] == "running" else {}

@@ -11,16 +11,15 @@ export function asking(wait, ask) {
       try {
         await ask(running.signal);
       } catch {
-        // aborted by the next key, or a silent node: the banner tells
+        // aborted, or the banner shows it
       }
     }, wait);
   };
 }
 
-/** Return an answer as a document. */
 export const read = async (answer) => new DOMParser().parseFromString(await answer.text(), "text/html");
 
 export const fetchDocument = async (url, options) => read(await fetch(url, options));
 
-/** Where a path of ours is: perhaps below another one. */
+/** Add the public URL's path prefix. */
 export const at = (path) => import.meta.resolve(`../..${path}`);

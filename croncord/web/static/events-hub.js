@@ -1,6 +1,5 @@
-// The shared worker: one stream of events for all pages, and three slots for streams of output.
+// The shared worker: one event stream per browser, three log stream slots.
 
-const KINDS = ["hello", "job", "run", "node", "cluster"];
 const RETRY_MS = 5000;
 const SLOTS = 3;
 const ports = new Set();
@@ -9,9 +8,8 @@ let source = null;
 
 function open() {
   if (source || ports.size === 0) return;
-  source = new EventSource("../../api/v1/events");
-  const tell = ({ type }) => ports.forEach((port) => port.postMessage({ type }));
-  for (const kind of KINDS) source.addEventListener(kind, tell);
+  source = new EventSource("../../live");
+  source.addEventListener("change", ({ data }) => ports.forEach((port) => port.postMessage(JSON.parse(data))));
   source.onerror = () => {
     if (source.readyState !== EventSource.CLOSED) return; // it reconnects by itself
     source = null;

@@ -1,15 +1,17 @@
-// One stream of cluster events per browser, through a shared worker; see "Live" in DESIGN.md.
+// The page's side of events-hub.js.
 
 let port = null;
 let asked = null;
+const shown = document.body.dataset.liveJobs?.split(" ");
 
-/** Hear of events in the cluster: each asks for a fresh copy of the page. */
 export function connect() {
   if (port || !("SharedWorker" in window)) return port;
   port = new SharedWorker(new URL("./events-hub.js", import.meta.url)).port;
   port.onmessage = ({ data }) => {
-    if (data.slot === undefined) document.dispatchEvent(new Event("croncord:refresh"));
-    else asked?.(data.slot);
+    if (data.slot !== undefined) asked?.(data.slot);
+    else if (!shown || !data.jobs || data.jobs.some((job) => shown.includes(job))) {
+      document.dispatchEvent(new CustomEvent("croncord:refresh", { detail: data.index }));
+    }
   };
   port.start();
   addEventListener("pagehide", () => port.postMessage("bye"));
@@ -17,7 +19,7 @@ export function connect() {
   return port;
 }
 
-/** Whether this page may hold a stream of its own open; true also when nobody can tell. */
+/** Whether this page may keep a log stream open. */
 export function takeSlot() {
   if (!connect()) return Promise.resolve(true);
   return new Promise((resolve) => {

@@ -1,5 +1,4 @@
-// Takes the regions marked data-live-region from a fresh copy of the page, when something happened.
-// Also the live filter of lists, and the banner of a node that does not answer.
+// Live regions, list filters, and the banner for a node that does not respond.
 
 import { asking, at, read } from "./ask.js";
 import { connect } from "./events.js";
@@ -7,17 +6,19 @@ import { tick } from "./times.js";
 
 const PULSE_MS = 2000;
 const PAGE_MS = 9000;
-const SOON_MS = 300;
 const PATIENCE_MS = 5000;
 const FILTER_MS = 150;
 
 const sent = new WeakMap(); // region → its HTML as the server sent it
 const newer = new Map(); // the same, held back
 const hasContent = Boolean(document.querySelector("main [data-live-region]"));
+const isSignedIn = "signedIn" in document.body.dataset;
 const newerButton = document.getElementById("newer");
 let looking = null;
-let lastLook = 0;
-let soon = 0;
+let lastPage = Date.now();
+let lastAnswer = 0;
+let notBefore = 0;
+let wanted = null; // the headers of the next refresh
 let isSilent = false;
 
 const regions = () => document.querySelectorAll("[data-live-region]");
@@ -65,8 +66,10 @@ function show(fresh, take = update) {
   document.dispatchEvent(new CustomEvent("croncord:page", { detail: fresh }));
 }
 
-async function fetchPage(url, signal) {
-  const response = await fetch(url, { headers: { "X-Croncord-Live": "1" }, signal });
+async function fetchPage(url, signal, headers) {
+  const response = await fetch(url, { headers: { "X-Croncord-Live": "1", ...headers }, signal });
+  lastAnswer = Date.now();
+  if (response.status === 503) notBefore = lastAnswer + 1000 * response.headers.get("Retry-After");
   if (response.url.startsWith(at("/login"))) {
     away("signed-out");
     return null;
@@ -80,12 +83,12 @@ function away(why) {
   isSilent = why === "silent";
 }
 
-async function look(url) {
-  if (looking || document.hidden || !document.body.hasAttribute("data-signed-in")) return;
+async function look(url, headers) {
+  if (looking || document.hidden || !isSignedIn) return;
   looking = new AbortController();
   const patience = setTimeout(() => looking.abort(), PATIENCE_MS);
   try {
-    const fresh = await fetchPage(url, looking.signal);
+    const fresh = await fetchPage(url, looking.signal, headers);
     if (fresh) {
       away("");
       show(fresh);
@@ -95,15 +98,19 @@ async function look(url) {
   }
   clearTimeout(patience);
   looking = null;
+  fetchWanted();
 }
 
-function refresh() {
-  if (!hasContent || soon || document.hidden) return;
-  soon = setTimeout(() => {
-    soon = 0;
-    lastLook = Date.now();
-    look(location.href);
-  }, SOON_MS);
+function fetchWanted() {
+  if (!wanted || looking || document.hidden || Date.now() < notBefore) return;
+  look(location.href, wanted);
+  wanted = null;
+  lastPage = Date.now();
+}
+
+function refresh({ detail } = {}) {
+  if (hasContent) wanted = detail ? { "X-Croncord-Index": detail } : {};
+  fetchWanted();
 }
 
 function startFilter(form) {
@@ -131,16 +138,15 @@ export function startLive() {
     newerButton.hidden = true;
   });
   setInterval(() => {
-    const due = hasContent && Date.now() - lastLook > PAGE_MS;
-    if (due) lastLook = Date.now();
-    look(due ? location.href : at("/pulse"));
+    if (wanted || Date.now() - lastPage > PAGE_MS) refresh();
+    if (Date.now() - lastAnswer > 1000) look(at("/pulse"));
   }, PULSE_MS);
   document.addEventListener("visibilitychange", refresh);
   const hold = (event) => {
     if (!isSilent) return;
-    event.preventDefault(); // it would be lost: the banner tells
+    event.preventDefault();
     event.stopPropagation();
   };
   document.addEventListener("submit", hold, true);
-  if (hasContent && document.body.hasAttribute("data-signed-in")) connect();
+  if (hasContent && isSignedIn) connect();
 }

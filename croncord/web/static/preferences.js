@@ -1,4 +1,4 @@
-// Changes the theme without loading the page; tells the server the zone that it writes times in.
+// Switches the theme in place, and stores the browser's time zone.
 
 const YEAR_SECONDS = 365 * 86400;
 

@@ -1,0 +1,191 @@
+"""Open pages learn of the changes that concern them, and share renderings without leaks."""
+
+import asyncio
+import json
+import re
+from collections import Counter
+
+import pytest
+from aiohttp.test_utils import TestClient
+from page_visitor import Visitor, pages_of
+from sample_services import ADMIN, PASSWORD
+
+from croncord.domain.credentials import Grant
+from croncord.service import live_pages
+from croncord.web.pages import live
+from croncord.web.pages.frame import Frame
+
+REFRESH = {"X-Croncord-Live": "1"}
+
+
+class Browser(Visitor):
+    async def refresh(self, path="/", index=None, cookies=None, status=200):
+        headers = REFRESH if index is None else REFRESH | {live.INDEX_HEADER: str(index)}
+        answer = await self.get(path, headers=headers, cookies=cookies)
+        assert answer.status == status
+        return await answer.text()
+
+
+@pytest.fixture
+async def sign_in(office, monkeypatch):
+    """Return a function that creates a user and signs it in, in a browser of its own."""
+    monkeypatch.setattr(live, "SHARED_SECONDS", 3600)
+    monkeypatch.setattr(live_pages, "INTERVAL_SECONDS", 0)
+    clients = []
+    async with pages_of(office) as server:
+
+        async def sign_in(name, role="operator", team=None):
+            grants = (Grant(role=role, tags=(team,)),) if team else ()
+            await office.add_user(name, "viewer" if team else role, grants=grants)
+            clients.append(TestClient(server))
+            browser = Browser(office, clients[-1])
+            await browser.post("/login", name=name, password=PASSWORD)
+            browser.csrf = re.search('"csrf-token" content="(.+?)"', await browser.text("/pulse"))[
+                1
+            ]
+            browser.caller = (await office.services.access.sign_in(name, PASSWORD, "::1"))[0]
+            return browser
+
+        yield sign_in
+        for client in clients:
+            await client.session.close()
+
+
+@pytest.fixture
+def rendered(monkeypatch):
+    """Count the renderings of each template."""
+    counts, page = Counter(), Frame.page
+
+    async def counting(self, request, template, *args, **options):
+        counts[template] += 1
+        return await page(self, request, template, *args, **options)
+
+    monkeypatch.setattr(Frame, "page", counting)
+    return counts
+
+
+async def next_change(stream):
+    while not (line := await stream.content.readline()).startswith(b"data:"):
+        assert line, "the stream ended"
+    return json.loads(line.removeprefix(b"data:"))
+
+
+@pytest.mark.parametrize("path", ["/", "/jobs", "/runs", "/nodes", "/cluster", "/jobs/backup"])
+async def test_users_with_equal_rights_share_one_rendering(office, sign_in, rendered, path):
+    await office.job()
+    await office.launch((await office.run())["id"])
+    browsers = [await sign_in(f"person-{number}") for number in range(5)]
+    pages = await asyncio.gather(*(browser.refresh(path) for browser in browsers * 4))
+    assert rendered.total() == 1
+    for browser, page in zip(browsers * 4, pages, strict=True):
+        assert set(re.findall(r'csrf.token" (?:content|value)="(.*?)"', page)) == {browser.csrf}
+        assert "person-" not in page
+
+
+async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(office, sign_in):
+    await office.job()
+    await office.ran()
+    browser = await sign_in("ada")
+    pages = [await browser.refresh("/runs"), await (await browser.get("/runs")).text()]
+    shared, own = (page[page.index("<main") : page.index("</main>")] for page in pages)
+    assert "backup" in shared
+    assert re.sub("<time.*?</time>", "", shared) == re.sub("<time.*?</time>", "", own)
+
+
+async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign_in):
+    for team in ("red", "blue"):
+        await office.job(f"job-of-{team}", tags=[team])
+        await office.launch((await office.run(f"job-of-{team}"))["id"])
+    admin, red = await sign_in("ada", "admin"), await sign_in("bo", team="red")
+    blue, viewer = await sign_in("cy", team="blue"), await sign_in("di", "viewer", team="red")
+    pages = [await browser.refresh("/runs") for browser in (admin, red, blue, viewer)]
+    jobs = [set(re.findall(r"job-of-(\w+)", page)) for page in pages]
+    assert jobs == [{"red", "blue"}, {"red"}, {"blue"}, {"red"}]
+    assert ["/kill" in page for page in pages] == [True, True, True, False]
+    assert "Times in Asia/Tokyo" in await red.refresh("/runs", 1, {"croncord_zone": "Asia/Tokyo"})
+    await admin.refresh("/jobs/job-of-red")
+    assert "job-of-red" not in await blue.refresh("/jobs")
+    await blue.refresh("/jobs/job-of-red", status=404)
+
+
+async def test_a_users_note_and_saved_views_are_not_shared(office, sign_in):
+    ada, bo = await sign_in("ada"), await sign_in("bo")
+    await office.services.views.put(ada.caller, "runs", "private view", "state=failed")
+    assert "private note" not in await bo.refresh("/runs", 1, {"croncord_note": "private%20note"})
+    assert "private view" in await ada.refresh("/runs", 1)
+    assert "private" not in await bo.refresh("/runs", 1)
+
+
+async def test_the_requester_of_a_run_does_not_get_the_approvers_page(office, sign_in):
+    await office.job(approver="operator")
+    ada, bo = await sign_in("ada"), await sign_in("bo")
+    await office.services.jobs.run(ada.caller, "backup")
+    assert "Waiting for your approval" in await bo.refresh()
+    assert "Waiting for approval" in await ada.refresh()
+
+
+async def test_a_refresh_shows_the_change_that_caused_it(office, sign_in, rendered):
+    browser = await sign_in("ada")
+    await browser.refresh("/jobs")
+    await office.job("first")
+    index = office.replica.status().applied_index
+    assert "first" in await browser.refresh("/jobs", index)
+    await office.job("second")
+    await browser.refresh("/jobs", index)
+    assert rendered["jobs.html"] == 2
+    for header in (None, "", "x", "-1", "9" * 5000):
+        assert "second" in await browser.refresh("/jobs", header)
+    assert rendered["jobs.html"] == 3
+
+
+async def test_an_old_rendering_and_a_plain_load_are_not_shared(sign_in, rendered, monkeypatch):
+    browser = await sign_in("ada")
+    await browser.refresh()
+    assert "ada" in await browser.text("/")
+    monkeypatch.setattr(live, "SHARED_SECONDS", -1)
+    await browser.refresh()
+    assert rendered["overview.html"] == 3
+
+
+async def test_a_removed_user_gets_no_shared_page(office, sign_in):
+    ada, bo = await sign_in("ada"), await sign_in("bo")
+    await ada.refresh()
+    await office.services.people.remove_user(ADMIN, "bo")
+    await bo.refresh(index=1, status=303)
+
+
+async def test_the_stream_names_only_the_changed_jobs_of_the_users_team(office, sign_in):
+    red = await office.job("red", tags=["red"])
+    await office.job("blue", tags=["blue"])
+    stream = await (await sign_in("ada", team="red")).get("/live")
+    assert (await next_change(stream))["jobs"] is None
+    await office.run("blue")
+    await office.run("red")
+    index = office.replica.status().applied_index
+    assert await next_change(stream) == {"index": index, "jobs": [red["id"]]}
+    await office.services.cluster.drain(ADMIN, "n2")
+    assert (await next_change(stream))["jobs"] is None
+    stream.close()
+
+
+async def test_many_changes_become_one_batch_and_a_slow_follower_misses_nothing(
+    office, monkeypatch
+):
+    service = office.services.live
+    monkeypatch.setattr(live_pages, "GATHER_SECONDS", 3600)
+    quick, slow = service.follow(ADMIN), service.follow(ADMIN)
+    await anext(quick), await anext(slow)
+    for names in ("abc", "de"):
+        jobs = [(await office.job(name))["id"] for name in names]
+        service._publish()
+        assert (await anext(quick)).jobs == jobs
+    assert await anext(slow) == (office.replica.status().applied_index, None)
+    await quick.aclose(), await slow.aclose()
+
+
+async def test_pages_of_one_job_name_it_for_the_script(office, sign_in):
+    job, run = await office.job(), await office.run()
+    browser = await sign_in("ada")
+    for path in ("/jobs/backup", f"/runs/{run['id']}", f"/flows/{run['id']}"):
+        assert f'data-live-jobs="{job["id"]}"' in await browser.text(path)
+    assert "data-live-jobs" not in await browser.text("/")
