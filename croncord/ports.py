@@ -5,6 +5,7 @@ The port of the agreed state is in `croncord.state.port`, that of who signs peop
 thread.
 """
 
+from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
@@ -234,6 +235,11 @@ class Ledger(Protocol):
 
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return what `page` returns, without blocking the event loop for long."""
+
+    async def count_states(
+        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
+    ) -> list[Counter[str]]:
+        """Count these jobs' records by state, for each interval of nominal times between two edges."""
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return the first page of a job's rows in short; cheap when it is asked for again."""

@@ -12,6 +12,7 @@
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -52,6 +53,7 @@ from croncord.logs.ledger_rows import (
     unpack_run,
 )
 from croncord.logs.newest_rows import NewestRows
+from croncord.logs.state_counts import count_states
 from croncord.logs.store import Reading, Store, Writing
 from croncord.pacing import checkpoint
 from croncord.ports import RunFilter
@@ -163,6 +165,13 @@ class RunLedger(DayStore[Run | None]):
                 batch = list(islice((run for run in runs if run is not None), limit))
             limit -= len(batch)
             yield batch
+
+    async def count_states(
+        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
+    ) -> list[Counter[str]]:
+        """Count these jobs' records by state, for each interval of nominal times between two edges."""
+        unwritten = {**self._in_flight, **self._waiting}
+        return await count_states(self._store, unwritten, edges, job_ids)
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return the first page of a job's rows in short; cheap when it is asked for again."""

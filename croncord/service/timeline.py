@@ -6,7 +6,7 @@ while they are counted anew gets the counts of before.
 """
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from functools import partial
@@ -14,8 +14,7 @@ from typing import Generic, TypeVar
 
 from croncord.domain.credentials import Grant
 from croncord.domain.preview import iso_utc
-from croncord.pacing import checkpoint
-from croncord.ports import Ledger, RunFilter
+from croncord.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, seen_jobs
 from croncord.service.open_ticks import OpenTicks
@@ -28,7 +27,6 @@ FRESH_SECONDS = (5.0, 60.0)
 """How long a count is good, at least and at most; between them a hundred times what it took."""
 PAST_HOURS = 12
 STEP_MINUTES = 30
-_ROWS_AT_ONCE = 250
 _REACHES_MAX = 50
 
 T = TypeVar("T")
@@ -126,18 +124,9 @@ class TimelineService:
         now = self._state_client.now()
         end = _floor(now, STEP_MINUTES) + step
         since = end - timedelta(hours=PAST_HOURS)
-        counts: list[Counter[str]] = [Counter() for _ in range(PAST_HOURS * 60 // STEP_MINUTES)]
-        before = ""
+        edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
         job_ids = job_ids_in_reach(self._state_client.state, caller)
-        while True:
-            where = RunFilter(since=since, until=end, job_ids=job_ids)
-            rows = self._ledger.page(where, limit=_ROWS_AT_ONCE, before=before)
-            for row in rows:
-                counts[(row.nominal_time - since) // step][str(row.state)] += 1
-            if len(rows) < _ROWS_AT_ONCE:
-                break
-            before = rows[-1].id
-            await checkpoint()
+        counts = await self._ledger.count_states(edges, job_ids)
         steps = [
             {"at": iso_utc(since + index * step), "states": dict(count)}
             for index, count in enumerate(counts)

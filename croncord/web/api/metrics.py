@@ -7,6 +7,7 @@ from typing import Final
 from aiohttp import web
 
 from croncord.metrics import Family, Measure, counter, exposition, gauge
+from croncord.pacing import paced
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery
 from croncord.web.reads import READS
 
@@ -54,7 +55,7 @@ MEASURES: web.AppKey[Sequence[Measure]] = web.AppKey("measures", Sequence)
 async def metrics(call: Call[NoQuery]) -> web.Response:
     """GET /metrics."""
     families = [
-        *call.services.figures.families(call.caller),
+        *[it async for it in paced(call.services.figures.families(call.caller))],
         *call.request.app[REQUESTS].families(),
         gauge(
             "croncord_http_reads_queued",
@@ -64,7 +65,7 @@ async def metrics(call: Call[NoQuery]) -> web.Response:
     ]
     for measure in call.request.app.get(MEASURES, ()):
         families += measure()
-    body = ("\n".join(exposition(families)) + "\n").encode()
+    body = ("\n".join([line async for line in paced(exposition(families))]) + "\n").encode()
     return web.Response(body=body, headers={"Content-Type": _TYPE})
 
 

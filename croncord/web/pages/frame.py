@@ -26,6 +26,7 @@ from croncord.service import Services
 from croncord.service.caller import Caller
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.pages.assets import Assets
+from croncord.web.pages.compiling import TemplateCompiler
 from croncord.web.query import address, job_path
 from croncord.web.visit import visit_of
 
@@ -113,6 +114,7 @@ class Frame:
         self.services = services
         self.logs = logs
         self.assets = Assets()
+        self._compiler = TemplateCompiler()
 
     def choices(self, request: web.Request) -> "Choices":
         """Return how this browser wants to see things."""
@@ -128,7 +130,8 @@ class Frame:
     ) -> web.Response:
         """Render a whole page; the note of the last action is shown once."""
         merged = {**self._common(request), **(context or {})}
-        pieces = aiohttp_jinja2.get_env(request.app).get_template(template).generate(merged)
+        compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
+        pieces = compiled.generate(merged)
         text: list[str] = []
         while batch := list(islice(pieces, _PIECES_AT_ONCE)):
             text += batch
