@@ -48,7 +48,7 @@ PROGRAMS = (
     Program("logs/capture.py", "--megabytes 20 --rounds 2", "--rounds 5"),
     Program("logs/churn.py", "--runs 5000", ""),
     Program("web/pages.py", "--jobs 2000 --rows 50000", ""),
-    Program("scale/run.py", "--seconds 5", "--size tenth full"),
+    Program("scale/table.py", "--seconds 5", "--size tenth full"),
     Program("consensus/run.py", "--rounds 2 --seconds 1", ""),
 )
 

@@ -1,6 +1,6 @@
 """Measures a year-old cluster under readers, queues, restarts and a slow network.
 
-    python benchmarks/scale/run.py [--size tenth full] [--only ROW ...] [--data DIRECTORY] [--json]
+    python benchmarks/scale/table.py [--size tenth full] [--only ROW ...] [--data DIRECTORY] [--json]
 
 Each row has a control from the same run. The nodes are real processes, and the generated jobs run on
 schedule meanwhile. A row that fails is reported, and the others still run. The exit status is 1 only
