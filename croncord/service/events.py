@@ -7,7 +7,7 @@ from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.run import Run
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.views import JobStates
+from croncord.service.views import job_state
 from croncord.state import commands
 from croncord.state.backfill_commands import Backfill
 from croncord.state.clock_commands import BeginLaterRuns
@@ -121,7 +121,7 @@ def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome)
             runs[run_id] = run
     runs |= {run.id: run for run in _opened(state, command, runs.values())}
     job_states = {
-        job_id: JobStates(state, state.runs_of_job(job_id)).of(state.jobs[job_id])
+        job_id: job_state(state, state.jobs[job_id])
         for job_id in {run.job_id for run in runs.values()}
         if job_id in state.jobs
     }
@@ -173,7 +173,7 @@ def _touched(command: commands.AnyCommand) -> Iterable[str]:
             yield from (found.run_id for found in command.unusual)
 
 
-def _run_event(run: Run, job_state: str | None) -> Event:
+def _run_event(run: Run, state_of_job: str | None) -> Event:
     return {
         "kind": "run",
         "id": run.id,
@@ -182,5 +182,5 @@ def _run_event(run: Run, job_state: str | None) -> Event:
         "state": str(run.state),
         "node": run.node,
         "attempt": run.attempt,
-        "job_state": job_state,
+        "job_state": state_of_job,
     }

@@ -36,7 +36,7 @@ from croncord.service.job_check import JobCheck, SyntaxCheck
 from croncord.service.job_filter import JobFilter
 from croncord.service.job_order import SORTS, Entry, follow, is_kept, sort_key
 from croncord.service.job_saving import delete_job, save_job
-from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of, open_runs_of, sees
+from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of, sees
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
@@ -47,12 +47,12 @@ from croncord.service.run_variables import require_variables
 from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient, again_if_deposed
 from croncord.service.views import (
-    JobStates,
     Json,
     ListedSpecs,
     Rows,
     count_states,
     facts_json,
+    job_state,
     spec_json,
 )
 from croncord.state.accounts import find_account
@@ -172,12 +172,12 @@ class JobService:
         sort: str,
     ) -> tuple[Sequence[Entry], dict[str, int]]:
         """Return the jobs that match, and by state the number of those that match `wanted`."""
-        jobs, states = jobs_of(state, job_ids), JobStates(state, open_runs_of(state, job_ids))
+        jobs = jobs_of(state, job_ids)
         entries: list[Entry] = []
         by_state: Counter[str] = Counter()
         for start in range(0, len(jobs), _BATCH):
             for job in wanted.matching(jobs[start : start + _BATCH]):
-                its_state = states.of(job)
+                its_state = job_state(state, job)
                 by_state[its_state] += 1
                 if not wanted_states or its_state in wanted_states:
                     entries.append((sort_key(job, sort, state, self._open_ticks), job.id, job))

@@ -295,28 +295,17 @@ def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
     return fields
 
 
-class JobStates:
-    """One word for how each job is doing."""
-
-    def __init__(self, state: ClusterState, runs: Iterable[Run] | None = None) -> None:
-        """Take the state, and the open runs if not all of them matter."""
-        self._state = state
-        self._busy = _busy_jobs(state.open_runs.values() if runs is None else runs)
-
-    def of(self, job: Job) -> str:
-        """Return `paused`, `running`, `waiting`, or the state of the last run."""
-        if job.spec.paused:
-            return "paused"
-        return self._busy.get(job.id) or _last_state(self._state, job.id)
+def job_state(state: ClusterState, job: Job) -> str:
+    """Return `paused`, `running`, `waiting`, or the state of the last run."""
+    return "paused" if job.spec.paused else _busy_state(state, job.id) or _last_state(state, job.id)
 
 
-def _busy_jobs(open_runs: Iterable[Run]) -> dict[str, str]:
-    """Return `running` or `waiting` by the id of each job that has such a run."""
-    busy: dict[str, str] = {}
-    for run in open_runs:
-        if not run.is_later and busy.get(run.job_id) != "running":
-            busy[run.job_id] = "running" if run.state is RunState.RUNNING else "waiting"
-    return busy
+def _busy_state(state: ClusterState, job_id: str) -> str:
+    """Return `running` or `waiting` if the job has such a run. Reads no queued runs."""
+    if state.count_runs(job_id) == len(state.later_runs(job_id)):
+        return ""
+    is_running = any(run.state is RunState.RUNNING for run in state.active_runs(job_id))
+    return "running" if is_running else "waiting"
 
 
 def _last_state(state: ClusterState, job_id: str) -> str:
@@ -342,8 +331,9 @@ def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[st
         state.last_states if job_ids is None else filter(None, map(state.last_state, job_ids))
     )
     counts["waiting"] += len(counted) - counts.total()
-    busy = _busy_jobs(state.open_runs.values()) | dict.fromkeys(state.paused_jobs, "paused")
-    busy_ids = [job_id for job_id in busy if job_id in counted]
+    busy = {job_id: _busy_state(state, job_id) for job_id in state.jobs_with_runs()}
+    busy |= dict.fromkeys(state.paused_jobs, "paused")
+    busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
     counts.update(busy[job_id] for job_id in busy_ids)
     counts -= Counter(_last_state(state, job_id) for job_id in busy_ids)
     return dict(counts)
@@ -372,7 +362,7 @@ def facts_json(
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
     facts = JobFacts.of(
         job,
-        state=JobStates(state, runs).of(job),
+        state=job_state(state, job),
         next_run=iso(min(filter(None, (next_run, asked_for(state, job))), default=None)),
         last_run=_last_run(state.result_of(job.id), runs),
         running=len(runs),
