@@ -54,7 +54,8 @@ def _every_second(fleet: Fleet, count: int) -> tuple[list[float], Counter[str]]:
 @contextlib.contextmanager
 def _distant_fleet(directory: Path) -> Iterator[Fleet]:
     """Start nodes that listen on other ports than they advertise, with a relay in between."""
-    fleet, ports = Fleet(directory), {}
+    fleet = Fleet(directory)
+    ports: dict[int, int] = {}
     for node in fleet.nodes:
         http, raft = free_ports(2)
         ports |= {_port(node.url): http, _port(node.raft): raft}

@@ -21,12 +21,13 @@ from croncord.logs.disk import Batch
 from croncord.logs.keys import LogRow, pack
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
-from croncord.logs.retention import Keep
 from croncord.ports import LogKey
 
 NODES = ("n1", "n2", "n3")
 TERM = 7
 BATCH = 50_000
+KEPT_DAYS, KEPT_RUNS, KEPT_FAILURES = 90, 1000, 100
+"""The default retention."""
 
 _RESULTS = (
     *[RunState.SUCCEEDED] * 953,
@@ -44,15 +45,15 @@ _LONG = "".join(f"{line * 2654435761 % 2**32:08x} copied object {line}\n" for li
 
 def kept_runs(job: SampleJob, until: int) -> Iterator[tuple[int, int]]:
     """Yield the scheduled time and the result number of each kept run, newest first."""
-    rng, keep = random.Random(job.id), Keep()
-    oldest = (until // DAILY - keep.days) * DAILY
+    rng = random.Random(job.id)
+    oldest = (until // DAILY - KEPT_DAYS) * DAILY
     runs = failures = 0
     for due in range(job.last_due(until), oldest, -job.period):
         result = int(rng.random() * len(_RESULTS))
         if _RESULTS[result] not in _NOT_STARTED:
             has_failed = _RESULTS[result] is not RunState.SUCCEEDED
             runs, failures = runs + 1, failures + has_failed
-            if runs > keep.runs_per_job and not (has_failed and failures <= keep.failures_per_job):
+            if runs > KEPT_RUNS and not (has_failed and failures <= KEPT_FAILURES):
                 continue
         yield due, result
 
