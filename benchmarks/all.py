@@ -28,7 +28,6 @@ class Program(NamedTuple):
 PROGRAMS = (
     Program("cluster/failover.py", "8", "100"),
     Program("cluster/lateness.py", "--seconds 60", "--seconds 600"),
-    Program("cluster/distant.py", "--seconds 60", "--seconds 600"),
     Program("cluster/run_now.py", "100", "500"),
     Program("cluster/at_once.py", "300", "1000"),
     Program(
