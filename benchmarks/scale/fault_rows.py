@@ -94,7 +94,7 @@ def replaced(directory: Path, _seconds: int) -> Iterator[Result]:
         fleet.wait_ready()
         wait_for(lambda: node.call("GET", oldest).status == 200, what="the run history")
         seconds, missing = _wait_until_none_missing(node)
-        problem = node.call("GET", f"{oldest}/log").json()
+        reason = node.get(oldest)["log"].get("unavailable")
         yield Result(
             "a replaced node whose peers dropped old logs",
             f"still asks after {seconds:.0f} s" if missing else f"gave up within {seconds:.0f} s",
@@ -102,8 +102,8 @@ def replaced(directory: Path, _seconds: int) -> Iterator[Result]:
             missing,
             "missing",
             "gives up and says so",
-            not missing,
-            f"the oldest log: {problem['status']} {problem['detail']}",
+            not missing and reason is not None,
+            f"why the oldest run has no log, according to the API: {reason}",
         )
 
 
