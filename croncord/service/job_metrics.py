@@ -1,15 +1,17 @@
 """The last runs of each job as figures, for so many jobs and no more."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Final, NamedTuple
 
 from croncord.domain.job_result import RunEntry
 from croncord.domain.lifecycle import RunState
+from croncord.domain.model import Job
 from croncord.domain.outcome import event_order
 from croncord.domain.run import Run
 from croncord.metrics import Family, gauge, gauges
+from croncord.pacing import paced
 from croncord.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach
@@ -28,6 +30,13 @@ class _Known(NamedTuple):
     success: Run | None
 
 
+class _Summary(NamedTuple):
+    succeeded_at: float | None
+    duration: float | None
+    failures: int
+    is_paused: bool
+
+
 class JobMetrics:
     """Remembers, per job, the last success that its last few rows do not show any more."""
 
@@ -36,48 +45,53 @@ class JobMetrics:
         self._known: dict[str, _Known] = {}
         self._lookups = 0
 
-    def families(self, state: ClusterState, caller: Caller) -> Iterator[Family]:
+    async def families(self, state: ClusterState, caller: Caller) -> AsyncIterator[Family]:
         """Yield the figures of the jobs that the caller may know of."""
         self._lookups = LOOKUPS_MAX
         job_ids = job_ids_in_reach(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
+        omitted = len(oldest_first) - len(shown)
         # Callers with other tags share it, so only deleted jobs are forgotten.
         self._known = {key: known for key, known in self._known.items() if key in state.jobs}
-        rows = {job.id: state.recent.get(job.id, ()) for job in shown}
-        results = {job.id: state.result_of(job.id) for job in shown}
-        failures = {job.id: results[job.id].failures(job, state.nodes) for job in shown}
-        successes = {
-            job.id: results[job.id].succeeded_at or self._earlier_success(state, job.id)
-            for job in shown
-        }
-        names = [(job, {"job_name": job.name}) for job in shown]
+        summaries = [
+            ({"job_name": job.name}, self._summary(state, job)) async for job in paced(shown)
+        ]
         yield gauges(
             "croncord_job_last_success_timestamp_seconds",
             "Unix time at which the job last finished successfully on all of its nodes; absent until "
             "the first success",
-            [(name, _timestamp(successes[job.id])) for job, name in names],
+            [(name, it.succeeded_at) for name, it in summaries],
         )
         yield gauges(
             "croncord_job_last_duration_seconds",
             "Duration of the job's latest finished run",
-            [(name, _duration(rows[job.id])) for job, name in names],
+            [(name, it.duration) for name, it in summaries],
         )
         yield gauges(
             "croncord_job_consecutive_failures",
             "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
             "number of nodes on which its latest run failed",
-            [(name, max(job.failures, _failed(failures[job.id]))) for job, name in names],
+            [(name, it.failures) for name, it in summaries],
         )
         yield gauges(
             "croncord_job_paused",
             "1 if the job is paused",
-            [(name, job.spec.paused) for job, name in names],
+            [(name, it.is_paused) for name, it in summaries],
         )
         yield gauge(
             "croncord_jobs_omitted",
             f"Number of jobs left out of the per-job metrics, which cover at most {JOBS_MAX} jobs",
-            len(oldest_first) - len(shown),
+            omitted,
+        )
+
+    def _summary(self, state: ClusterState, job: Job) -> _Summary:
+        result = state.result_of(job.id)
+        return _Summary(
+            _timestamp(result.succeeded_at or self._earlier_success(state, job.id)),
+            _duration(state.recent.get(job.id, ())),
+            max(job.failures, _failed(result.failures(job, state.nodes))),
+            job.spec.paused,
         )
 
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:

@@ -8,6 +8,7 @@ from croncord.domain.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
 from croncord.domain.health import Health
 from croncord.domain.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
+from croncord.pacing import checkpoint
 from croncord.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.cluster import ClusterService
@@ -31,18 +32,19 @@ class MetricsService:
         self._tally = RunTally(state_client.replica)
         self._jobs = JobMetrics(ledger)
 
-    def families(self, caller: Caller) -> Iterator[Family]:
-        """Yield all of them, as far as they are about jobs that the caller may know of.
+    async def families(self, caller: Caller) -> list[Family]:
+        """Return all metrics, as far as they are about jobs that the caller can see.
 
-        What became of runs is counted for all jobs together, so who is limited to some is not told.
+        The results of runs are counted for all jobs together, so limited callers do not get them.
         """
-        yield from self._raft()
-        yield from self._work(caller)
+        found = [*self._raft(), *self._work(caller)]
         if not caller.is_limited:
-            yield from self._tally.families()
-        yield from _machines(self._cluster.look())
-        yield from _health(self._cluster.health(caller))
-        yield from self._jobs.families(self._state_client.state, caller)
+            found += self._tally.families()
+        await checkpoint()
+        found += _machines(self._cluster.look())
+        await checkpoint()
+        found += _health(self._cluster.health(caller))
+        return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
 
     def _raft(self) -> Iterator[Family]:
         status, freshness = self._state_client.replica.status(), self._cluster.freshness()

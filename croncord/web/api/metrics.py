@@ -55,7 +55,7 @@ MEASURES: web.AppKey[Sequence[Measure]] = web.AppKey("measures", Sequence)
 async def metrics(call: Call[NoQuery]) -> web.Response:
     """GET /metrics."""
     families = [
-        *[it async for it in paced(call.services.figures.families(call.caller))],
+        *await call.services.figures.families(call.caller),
         *call.request.app[REQUESTS].families(),
         gauge(
             "croncord_http_reads_queued",

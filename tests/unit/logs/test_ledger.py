@@ -225,9 +225,10 @@ async def test_a_ledger_of_an_older_version_gets_its_missing_index_when_it_is_op
     assert found == rows[::-1]
 
 
-async def test_days_that_have_not_changed_are_counted_once(tmp_path):
+async def test_unchanged_days_are_counted_once_while_stored_counts_are_missing(tmp_path):
     counted = []
     async with ledger_at(tmp_path) as ledger:
+        ledger._stored_digests = lambda _read: None
         ledger.put([row(minute) for minute in (0, 1, 3 * 1440)])
         await ledger.flush()
         first = await ledger.days()

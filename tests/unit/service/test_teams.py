@@ -126,7 +126,7 @@ async def test_numbers_are_of_jobs_in_reach(office):
         await office.run(name)
     for caller, count in ((TEAM_A, 1), (ADMIN, 3)):
         told = await office.services.cluster.show(caller)
-        families = {it.name: it for it in office.services.figures.families(caller)}
+        families = {it.name: it for it in await office.services.figures.families(caller)}
         figures = {
             name: sum(sample.value for sample in families[name].samples)
             for name in ("croncord_jobs", "croncord_open_runs")
