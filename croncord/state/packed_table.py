@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """A table that keeps its values as bytes, in memory or in external storage.
 
 The representation is local to a node. Digests, snapshots and the values that readers get are the same

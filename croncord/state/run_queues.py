@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """The queued runs, grouped by what they wait for, so that the planner reads only the first of each.
 
 Derived from the replicated state, and never read while a command is applied. A change only marks
