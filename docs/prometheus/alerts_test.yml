@@ -126,3 +126,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: c}
             exp_annotations: {summary: Prometheus cannot scrape any CronCord node}
+
+  # Deleted logs raise nothing; lost logs and a stalled leader do.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_output_given_up{job="c", instance="a", reason="deleted"}', values: 0x4 9x30}
+      - {series: 'croncord_output_given_up{job="c", instance="a", reason="lost"}', values: 0x19 2x15}
+      - {series: 'croncord_leader_stall_transfers_total{job="c", instance="a"}', values: 0x19 1x15}
+    alert_rule_test:
+      - {alertname: CronCordLogsLost, eval_time: 19m, exp_alerts: []}
+      - {alertname: CronCordLeaderStalled, eval_time: 19m, exp_alerts: []}
+      - alertname: CronCordLogsLost
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, instance: a, reason: lost}
+            exp_annotations: {summary: a found that no node has the logs of 2 runs}
+      - alertname: CronCordLeaderStalled
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, instance: a}
+            exp_annotations: {summary: a gave up leadership because its event loop stalled}

@@ -51,6 +51,8 @@ def test_a_replaced_node_gives_up_logs_that_the_others_deleted(own_fleet):
 
     expected = wait_for(given_up, what="the deleted logs to be given up")
     assert "the other nodes have deleted them" in replaced.log.read_text()
+    page = paths[-1].removeprefix("/api/v1")
+    wait_for(lambda: b"logs were deleted" in replaced.call("GET", page).body, what="the run's page")
     checks = n1.get("/api/v1/cluster")["health"]["checks"]
     assert {check["verdict"] for check in checks if check["check"] == "logs"} <= {"ok"}
     replaced.kill()
