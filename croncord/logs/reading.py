@@ -92,7 +92,8 @@ async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
     if live is not None and in_memory >= lines:
         start = live.blocks_end.offset
     elif live is not None or status.size:
-        start = await logs.blocks_with_lines(key, lines - in_memory)
+        # The lines in memory do not count here: they can move to a block meanwhile.
+        start = await logs.blocks_with_lines(key, lines)
     counts: list[tuple[int, int]] = []
     async for data in local_frames(logs, key, offset=start, follow=False):
         for frame in decode_frames(data)[0]:
