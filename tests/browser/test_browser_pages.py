@@ -62,6 +62,26 @@ async def test_a_page_shows_what_happens_while_it_is_open(desk_window, office):
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
 
 
+async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, office):
+    page, indexes = desk_window.page, []
+
+    def is_refresh(request):
+        return "x-croncord-index" in request.headers
+
+    async with page.expect_request(is_refresh):
+        await desk_window.go("/jobs/resting")
+    page.on("request", lambda request: indexes.append(request.headers.get("x-croncord-index")))
+    batches = office.services.live.follow(ADMIN)
+    await anext(batches)
+    other = await office.job("unrelated")
+    while other["id"] not in ((batch := await anext(batches)).jobs or ()):
+        pass
+    await batches.aclose()
+    async with page.expect_request(is_refresh):
+        await office.services.jobs.resume(ADMIN, "resting")
+    assert str(batch.log_index) not in indexes
+
+
 async def test_output_with_colours_arrives_while_one_watches(desk_window, office):
     page = desk_window.page
     run = await office.run("by hand")
