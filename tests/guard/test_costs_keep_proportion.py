@@ -114,7 +114,7 @@ def test_a_run_on_each_of_many_nodes_costs_what_it_does_on_few():
 
 @pytest.mark.parametrize("sort", ["name", "next_run"])
 def test_a_page_of_jobs_costs_the_same_in_a_large_table(states, sort):
-    few, many = (partial(page_in_order, partial(follow, each, sort)) for each in states)
+    few, many = (partial(page_in_order, partial(follow, each, sort, None)) for each in states)
     halfway = many(limit=1000, cursor="")[1]
     assert_at_most(
         2.5,
