@@ -68,6 +68,11 @@ def has_left(request: web.Request) -> bool:
     return request.transport is None or request.transport.is_closing()
 
 
+def is_refresh(request: web.Request) -> bool:
+    """Whether a script of an open page sent the request, and not the user's navigation."""
+    return "X-Croncord-Live" in request.headers
+
+
 def is_api(path: str) -> bool:
     """Whether a program asks, which wants JSON even for errors."""
     return path.startswith(("/api/", "/internal/")) or path in {"/healthz", "/readyz", "/metrics"}

@@ -31,7 +31,7 @@ from croncord.ports import AuditPages, LedgerPages, LogKey, RunLogs, SearchOrder
 from croncord.tls.node_certificate import names_in
 from croncord.vitals import NodeReport, Vitals
 from croncord.web.api.body import read_bytes
-from croncord.web.parts import SERVICES
+from croncord.web.parts import SERVICES, has_left
 from croncord.web.worker_door import WorkerDoor
 from croncord.worker_messages import KEY_HEADER
 from croncord.worker_messages import PATH as WORKER_PATH
@@ -338,7 +338,7 @@ class _Calls:
                 async for data in pieces:
                     if data:
                         await response.write(data)
-                    elif request.transport is None or request.transport.is_closing():
+                    elif has_left(request):
                         break  # the reader has gone; without this it would be waited for in vain
         except CronCordError as error:
             # The status line has gone out. A stream cut short tells the reader to go elsewhere.

@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 from croncord.errors import NotReady
 from croncord.pacing import ReadBudget
 from croncord.web import auth
-from croncord.web.parts import has_left, is_public
+from croncord.web.parts import has_left, is_public, is_refresh
 
 READS: web.AppKey[ReadBudget] = web.AppKey("reads", ReadBudget)
 
@@ -38,7 +38,7 @@ async def limit_reads(request: web.Request, handler: Handler) -> web.StreamRespo
         return await handler(request)
     budget = request.app[READS]
     if request.path not in _ADMITTED_AT_ONCE:
-        seconds = REFRESH_WAIT_SECONDS if "X-Croncord-Live" in request.headers else WAIT_SECONDS
+        seconds = REFRESH_WAIT_SECONDS if is_refresh(request) else WAIT_SECONDS
         try:
             async with asyncio.timeout(seconds):
                 await budget.admit(auth.caller_name(request))

@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
+from croncord.web.parts import has_left
 
 WAIT_SECONDS_MAX: Final = 3600
 _PAUSE_SECONDS: Final = 0.2
@@ -40,8 +41,7 @@ async def wait_for_end(
             if active is None:
                 return
             watched = active
-        transport = call.request.transport
-        if transport is None or transport.is_closing() or call.request.app[_CLOSING]:
+        if has_left(call.request) or call.request.app[_CLOSING]:
             return
         await clock.sleep(_PAUSE_SECONDS)
 

@@ -26,7 +26,7 @@ from croncord.web.diff import Comparison, compare
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages import parameter_rows
-from croncord.web.pages.frame import Frame, is_refresh, see_other
+from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.job_form import (
     Typed,
     errors_by_field,
@@ -38,6 +38,7 @@ from croncord.web.pages.job_form import (
     typed_from_post,
 )
 from croncord.web.pages.run_with import needs_values
+from croncord.web.parts import is_refresh
 from croncord.web.query import job_path, spread
 
 PRESETS = (

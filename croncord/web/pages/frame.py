@@ -27,6 +27,7 @@ from croncord.service.caller import Caller
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.pages.assets import Assets
 from croncord.web.pages.compiling import TemplateCompiler
+from croncord.web.parts import is_refresh
 from croncord.web.query import address, job_path
 from croncord.web.visit import visit_of
 
@@ -244,11 +245,6 @@ class Pulse:
             return []
         found = [peer for peer in self.members if peer["name"] != self.node and peer["http"]]
         return sorted(found, key=lambda peer: not peer["up"])[:_OTHERS]
-
-
-def is_refresh(request: web.Request) -> bool:
-    """Whether a script of an open page sent the request, and not the user's navigation."""
-    return "X-Croncord-Live" in request.headers
 
 
 def signed_in(request: web.Request) -> Caller | None:

@@ -15,7 +15,8 @@ from croncord.errors import CronCordError
 from croncord.pacing import checkpoint
 from croncord.service.caller import Caller
 from croncord.web import auth
-from croncord.web.pages.frame import Frame, is_refresh
+from croncord.web.pages.frame import Frame
+from croncord.web.parts import is_refresh
 from croncord.web.stream import Event, send_events
 from croncord.web.visit import visit_of
 

@@ -6,9 +6,10 @@ from aiohttp import web
 
 from croncord.web.errors import Problem
 from croncord.web.forms import form_of, starts_run
-from croncord.web.pages.frame import FRAME, is_refresh, see_other
+from croncord.web.pages.frame import FRAME, see_other
 from croncord.web.pages.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.sign_in import show_sign_in
+from croncord.web.parts import is_refresh
 
 _KEPT_BYTES_MAX = 64 * 1024
 

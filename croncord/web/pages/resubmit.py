@@ -15,6 +15,7 @@ from croncord.errors import Malformed, TooLarge
 from croncord.web.api.body import BODY_SECONDS
 from croncord.web.auth import CSRF_FIELD
 from croncord.web.forms import form_of
+from croncord.web.parts import is_refresh
 from croncord.web.query import local_path
 
 CHARACTERS_MAX: Final = 1_500_000
@@ -49,7 +50,7 @@ class Carried(NamedTuple):
 
 async def carried_from(request: web.Request) -> Carried | None:
     """Return the form that this request sent, None when there is none to carry."""
-    wants_page = "X-Croncord-Live" not in request.headers
+    wants_page = not is_refresh(request)
     if request.method != "POST" or request.content_type not in FORMS or not wants_page:
         return None
     try:

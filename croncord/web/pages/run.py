@@ -12,9 +12,10 @@ from croncord.web.durations import usual
 from croncord.web.format import duration, instant, person, seconds_between, sentence
 from croncord.web.forms import form_of
 from croncord.web.output import Output
-from croncord.web.pages.frame import Frame, is_refresh, see_other
+from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.log_window import read_window, wanted_lines
 from croncord.web.pages.output import wanted_attempt
+from croncord.web.parts import is_refresh
 from croncord.web.query import address, job_path
 
 _SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})
