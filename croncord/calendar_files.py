@@ -11,7 +11,7 @@ import msgspec
 
 from croncord.domain.model import Period
 from croncord.errors import FieldError
-from croncord.text_files import decode_text, plain_lines
+from croncord.text.files import decode_text, plain_lines
 
 BYTES_MAX: Final = 16 * 2**20
 """Room for ten thousand events with their texts and guests; of past ones only the size counts."""

@@ -1,202 +1,23 @@
-"""Which times a calendar names, and whether a job's calendars let a tick run. Pure.
+"""Public import path of calendar evaluation."""
 
-A calendar names days (dates, yearly dates, ranges, weekdays), times of day, or both: then the times
-count on those days only. Periods, as an imported file has them, count besides. `blackout` keeps jobs
-from running in the times it names, `allowed` outside of them. A job with several must pass them all.
-"""
+from croncord.domain.calendars import (
+    DAYS_AHEAD,
+    WEEKDAYS,
+    Hours,
+    closed_by,
+    closed_until,
+    named_hours,
+    names,
+    read_calendar,
+)
 
-from collections.abc import Iterable, Iterator, Mapping
-from datetime import UTC, date, datetime, time, timedelta
-from typing import Any, Final, NamedTuple
-from zoneinfo import ZoneInfo
-
-from croncord.domain.fields import read_fields, utc_milliseconds
-from croncord.domain.model import Calendar, CalendarSpec, Period
-from croncord.errors import FieldError, Invalid
-from croncord.schedule import zone_info, zone_names
-
-
-class Hours(NamedTuple):
-    """A part of a day, by the clock of the calendar's zone."""
-
-    start: datetime
-    end: datetime
-
-    @property
-    def is_day(self) -> bool:
-        """Whether it is the whole day."""
-        return self.end - self.start == _DAY
-
-
-WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
-_DAY = timedelta(days=1)
-DAYS_AHEAD: Final = 366
-
-
-def closed_by(calendars: Iterable[Calendar], instant: datetime) -> str:
-    """Return the name of the first calendar that does not let a tick run then, empty if all do."""
-    for calendar in calendars:
-        if names(calendar.spec, instant) is (calendar.spec.kind == "blackout"):
-            return calendar.spec.name
-    return ""
-
-
-def names(spec: CalendarSpec, instant: datetime) -> bool:
-    """Whether the instant is among the times that the calendar names."""
-    if any(period.start <= instant < period.end for period in spec.periods):
-        return True
-    local = instant.astimezone(zone_info(spec.timezone))
-    if not spec.times:
-        return _names_day(spec, local.date())
-    any_day = not spec.dates and not spec.weekdays
-    days = (_day_of(text, local) for text in spec.times)
-    return any(day is not None and (any_day or _names_day(spec, day)) for day in days)
-
-
-def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
-    """Return a moment up to which a calendar that closes this instant lets no tick run.
-
-    A year ahead at most. It may stay closed longer: where clocks change, the earlier reading counts.
-    """
-    zone = zone_info(spec.timezone)
-    local = instant.astimezone(zone)
-    if local.utcoffset() != local.replace(fold=1 - local.fold).utcoffset():
-        return instant  # an hour that comes twice
-    wall = local.replace(tzinfo=None)
-    first, is_allowed = wall.date(), spec.kind == "allowed"
-    for day, hours in named_hours(spec, first, DAYS_AHEAD):
-        for part in hours:
-            if part.start > wall:
-                return _earliest(part.start if is_allowed else wall, zone)
-            wall = wall if is_allowed else max(wall, part.end)
-        if not is_allowed and wall.date() == day:
-            break
-    else:
-        wall = datetime.combine(first + DAYS_AHEAD * _DAY, time())
-    return _earliest(wall, zone)
-
-
-def _earliest(wall: datetime, zone: ZoneInfo) -> datetime:
-    """Return when a clock on the wall first shows that, or a little before."""
-    return min(wall.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
-
-
-def named_hours(spec: CalendarSpec, first: date, days: int) -> Iterator[tuple[date, list[Hours]]]:
-    """Yield so many days from the first on, with the parts of each that the calendar names, in order."""
-    zone = zone_info(spec.timezone)
-    begin = datetime.combine(first, time())
-    walls = (
-        [at.astimezone(zone).replace(tzinfo=None) for at in (period.start, period.end)]
-        for period in spec.periods
-    )
-    near = _joined(
-        (start, end) for start, end in walls if start < begin + days * _DAY and end > begin
-    )
-    for number in range(days):
-        midnight = begin + number * _DAY
-        found = [
-            (max(start, midnight), min(end, midnight + _DAY))
-            for start, end in (*near, *_weekly_hours(spec, midnight))
-            if start < midnight + _DAY and end > midnight
-        ]
-        yield midnight.date(), [Hours(start, end) for start, end in _joined(found)]
-
-
-def _weekly_hours(spec: CalendarSpec, midnight: datetime) -> Iterator[tuple[datetime, datetime]]:
-    """Yield what days and times of day name on a day, and what goes on from the day before."""
-    any_day = bool(spec.times) and not spec.dates and not spec.weekdays
-    for begin in (midnight - _DAY, midnight):
-        if any_day or _names_day(spec, begin.date()):
-            for text in spec.times or ("00:00-24:00",):
-                start, end = (datetime.combine(begin, _time(it)) for it in text.split("-"))
-                yield start, end if start < end else end + _DAY
-
-
-def _joined(spans: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, datetime]]:
-    joined: list[tuple[datetime, datetime]] = []
-    for start, end in sorted(spans):
-        if joined and start <= joined[-1][1]:
-            joined[-1] = (joined[-1][0], max(end, joined[-1][1]))
-        else:
-            joined.append((start, end))
-    return joined
-
-
-def _day_of(times: str, local: datetime) -> date | None:
-    """Return the day on which the span of times began that holds the moment, None if none does."""
-    start, end = (_time(text) for text in times.split("-"))
-    now = local.time().replace(tzinfo=None)
-    if start < end:
-        return local.date() if start <= now < end else None
-    if now >= start:
-        return local.date()
-    # A span such as 22:00-02:00 belongs to the day on which it begins; 09:00-24:00 ends with it.
-    return local.date() - _DAY if now < end else None
-
-
-def _time(text: str) -> time:
-    return time(0) if text == "24:00" else time.fromisoformat(text)
-
-
-def _names_day(spec: CalendarSpec, day: date) -> bool:
-    if WEEKDAYS[day.weekday()] in spec.weekdays:
-        return True
-    full, yearly = day.isoformat(), f"{day:%m-%d}"
-    for text in spec.dates:
-        first, _, last = text.partition("/")
-        if first == yearly or first <= full <= (last or first):
-            return True
-    return False
-
-
-def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> CalendarSpec:
-    """Build a calendar from its JSON object; raises Invalid naming every wrong field.
-
-    One that is read from an address may be empty for a while.
-    """
-    spec = read_fields(CalendarSpec, fields)
-    errors = []
-    if spec.timezone not in zone_names():
-        errors.append(FieldError("timezone", f"{spec.timezone!r} is not a valid time zone"))
-    errors += [FieldError("dates", f"{d!r}: {why}") for d in spec.dates if (why := _wrong_date(d))]
-    for text in spec.times:
-        start, end = text.split("-")
-        if start == end:
-            errors.append(
-                FieldError(
-                    "times",
-                    f"{text!r} is not a valid time range: it starts and ends at the same time",
-                )
-            )
-    if any(period.start >= period.end for period in spec.periods):
-        errors.append(FieldError("periods", "each period must end after it starts"))
-    if not may_be_empty and not (spec.dates or spec.weekdays or spec.times or spec.periods):
-        errors.append(
-            FieldError("", "a calendar needs at least one of dates, weekdays, times or periods")
-        )
-    if errors:
-        raise Invalid(errors)
-    periods = tuple(
-        Period(start=utc_milliseconds(p.start), end=utc_milliseconds(p.end)) for p in spec.periods
-    )
-    return CalendarSpec(
-        name=spec.name,
-        kind=spec.kind,
-        description=spec.description,
-        timezone=spec.timezone,
-        dates=spec.dates,
-        weekdays=tuple(day for day in WEEKDAYS if day in spec.weekdays),
-        times=spec.times,
-        periods=periods,
-    )
-
-
-def _wrong_date(text: str) -> str:
-    first, slash, last = text.partition("/")
-    try:
-        # 2028 is a leap year: the 29th of February is a yearly date.
-        start = date.fromisoformat(first if len(first) > len("12-25") else f"2028-{first}")
-        end = date.fromisoformat(last) if slash else start
-    except ValueError:
-        return "this date does not exist"
-    return "" if start <= end else "the range ends before it starts"
+__all__ = [
+    "DAYS_AHEAD",
+    "WEEKDAYS",
+    "Hours",
+    "closed_by",
+    "closed_until",
+    "named_hours",
+    "names",
+    "read_calendar",
+]

@@ -30,7 +30,7 @@ from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.service.why import nearest
 from croncord.state.state import ClusterState
 

@@ -20,7 +20,7 @@ from croncord.clock import SystemClock
 from croncord.domain.run import run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.runner import ProcessRunner
-from croncord.ports import LaunchRequest, LogKey
+from croncord.protocol.ports import LaunchRequest, LogKey
 
 LINE = "2026-05-01 03:00:00 INFO worker 17: copied object number 104729 of the nightly set"
 NOMINAL = datetime(2026, 5, 1, tzinfo=UTC)

@@ -21,12 +21,12 @@ from pathlib import Path
 from croncord.clock import ManualClock
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import LogInfo, Run, run_id
-from croncord.frames import END, STDOUT, encode_frame
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import END, STDOUT, encode_frame
+from croncord.protocol.ports import LogKey
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
 

@@ -24,10 +24,10 @@ from peer_server import Member  # noqa: E402 - from the tests' folder
 
 from croncord.domain.lifecycle import RunState, Trigger  # noqa: E402
 from croncord.domain.run import Run, run_id  # noqa: E402
-from croncord.frames import END, STDOUT, encode_frame  # noqa: E402
 from croncord.logs.ledger import RunLedger  # noqa: E402
 from croncord.logs.log_store import LogStore  # noqa: E402
-from croncord.ports import LogKey, RunFilter, SearchOrder  # noqa: E402
+from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402
+from croncord.protocol.ports import LogKey, RunFilter, SearchOrder  # noqa: E402
 
 NOMINAL = datetime(2026, 5, 1, tzinfo=UTC)
 LINE = b"2026-05-01 03:00:00 INFO worker %d: copied object number %d of the nightly set\n"

@@ -17,8 +17,8 @@ import msgspec
 from decisions import state_of, tell
 
 from croncord.clock import SystemClock
+from croncord.config.security_policy import SecurityPolicy
 from croncord.raft.solo import SoloReplica
-from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.given_files import GivenFilesService
 from croncord.service.jobs import JobService

@@ -28,7 +28,7 @@ from croncord.domain.run import LogInfo, run_id
 from croncord.logs.log_store import LogStore
 from croncord.node import launcher
 from croncord.node.runner import ProcessRunner
-from croncord.ports import LaunchRequest, LogKey
+from croncord.protocol.ports import LaunchRequest, LogKey
 
 SCRIPT = b"true\n"
 AT_ONCE = 20

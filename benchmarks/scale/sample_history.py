@@ -16,12 +16,12 @@ from sample_jobs import DAILY, VERSIONS, SampleJob
 
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.run import LogInfo, Run, milliseconds, run_id
-from croncord.frames import END, STDOUT, encode_frame
 from croncord.logs.disk import Batch
 from croncord.logs.keys import LogRow, pack
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import END, STDOUT, encode_frame
+from croncord.protocol.ports import LogKey
 
 NODES = ("n1", "n2", "n3")
 TERM = 7

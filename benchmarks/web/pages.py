@@ -33,12 +33,12 @@ from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, Node
 from croncord.domain.run import LogInfo, Run, run_id
-from croncord.frames import STDOUT, encode_frame
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import STDOUT, encode_frame
+from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services

@@ -18,7 +18,7 @@ from croncord.domain.audit import AuditEntry
 from croncord.domain.audit_check import Anchor, ChainCheck, ChainReport, parse_anchor
 from croncord.domain.audit_json import parse_entry
 from croncord.errors import ConfigError, Unreachable
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 _ANSWER_SECONDS = 900.0
 _ALTERED = 1

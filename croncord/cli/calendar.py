@@ -12,7 +12,7 @@ from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.cli.secret import read_value
 from croncord.cli.wire import path_of
 from croncord.errors import FieldError, Invalid
-from croncord.text_files import read_bytes
+from croncord.text.files import read_bytes
 
 _PARTS = ("dates", "weekdays", "times")
 

@@ -21,9 +21,9 @@ from croncord.cli.connection import Connection, is_this_machine
 from croncord.cli.problem import error_of, is_problem
 from croncord.cli.wire import Answer, Query, Request, target
 from croncord.errors import CronCordError, NotReady, OutcomeUnknown, Unreachable
-from croncord.outgoing import ProxyError, client_session, proxy_refusal
-from croncord.proxies import bypass_hint
-from croncord.reasons import os_error_text
+from croncord.net.http_client import ProxyError, client_session, proxy_refusal
+from croncord.net.proxies import bypass_hint
+from croncord.text.os_errors import os_error_text
 from croncord.tls import UNTRUSTED_CODES
 from croncord.tls.trust import client_context, with_common_rules
 

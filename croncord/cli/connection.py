@@ -14,12 +14,12 @@ from pathlib import Path
 
 from yarl import URL
 
-from croncord.addresses import HTTP_PORT, address_towards, is_loopback
-from croncord.config import default_data_dir, read_key_file
+from croncord.config.settings import default_data_dir, read_key_file
 from croncord.domain.public_address import path_before_ours
 from croncord.errors import ConfigError
-from croncord.proxies import Proxy, proxy_for
-from croncord.reasons import os_error_text
+from croncord.net.addresses import HTTP_PORT, address_towards, is_loopback
+from croncord.net.proxies import Proxy, proxy_for
+from croncord.text.os_errors import os_error_text
 from croncord.tls.trust import client_context
 
 DEFAULT_URL = f"http://127.0.0.1:{HTTP_PORT}"

@@ -35,7 +35,7 @@ from croncord.importing.crontab_lines import ImportedLine, read_lines
 from croncord.importing.crontab_origin import Crontab, Home, as_0_1
 from croncord.importing.unmatched_targets import unmatched_warning
 from croncord.schedule import zone_info
-from croncord.text_files import STANDARD_INPUT
+from croncord.text.files import STANDARD_INPUT
 
 
 def add_parser(nouns: Nouns[Any]) -> None:

@@ -10,7 +10,7 @@ from croncord.cli.unix_users import find_user, has_unix_users
 from croncord.crontab import CRONS, Cron, Entry, cron_of
 from croncord.errors import ConfigError, Invalid
 from croncord.importing.crontab_origin import UNNAMED, Crontab
-from croncord.text_files import STANDARD_INPUT, decode_text, name_of, plain_lines, read_bytes
+from croncord.text.files import STANDARD_INPUT, decode_text, name_of, plain_lines, read_bytes
 
 SYSTEM_FILES = ("/etc/crontab", "/etc/cron.d")
 _SPOOLS = {

@@ -17,7 +17,7 @@ from croncord.crontab.pam_stack import Module, modules_of
 from croncord.crontab.shadow import expiry_of
 from croncord.importing.crontab_origin import Crontab
 from croncord.importing.pam_settings import NOT_CONSIDERED, PamSettings
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 ROOT = Path("/")
 _SERVICE_DIRECTORIES: Final = ("/etc/pam.d", "/usr/lib/pam.d")

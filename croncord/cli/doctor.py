@@ -25,11 +25,11 @@ from croncord.cli.output import say, say_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
 from croncord.cli.wire import path_of
+from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
-from croncord.last_failure import last_failure
-from croncord.proxies import Proxy, bypass_hint
-from croncord.reasons import os_error_text
+from croncord.net.proxies import Proxy, bypass_hint
+from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
 

@@ -27,7 +27,7 @@ from croncord.importing.imported_jobs import ImportedJob, compare, in_order, rea
 from croncord.importing.unmatched_targets import unmatched_warning
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain
-from croncord.text_files import name_of, read_bytes
+from croncord.text.files import name_of, read_bytes
 
 _LEVEL_OF_ORIGINS: Final = 2
 

@@ -27,7 +27,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError
 from croncord.importing.job_texts import parse
-from croncord.text_files import read_text
+from croncord.text.files import read_text
 
 
 class Draft:

@@ -10,8 +10,8 @@ from croncord.domain.job_fields import FIELDS, JobField, Kind
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.domain.written_fields import dependency
 from croncord.errors import FieldError, Invalid
-from croncord.text_files import decode_text, name_of, read_bytes
-from croncord.typed_text import pairs_in
+from croncord.text.files import decode_text, name_of, read_bytes
+from croncord.text.parsing import pairs_in
 
 _labels = option_type(lambda text: [*pairs_in(text).items()])
 _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(

@@ -22,7 +22,7 @@ from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
 from croncord.importing.job_texts import jobs_in, parse
-from croncord.text_files import pasted_signs, read_text
+from croncord.text.files import pasted_signs, read_text
 
 _KINDS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
 

@@ -12,7 +12,7 @@ from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.wire import path_of
 from croncord.domain.model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
-from croncord.typed_text import pairs_in, words_in
+from croncord.text.parsing import pairs_in, words_in
 
 _EPHEMERAL_SECONDS: Final = 300
 

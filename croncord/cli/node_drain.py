@@ -15,7 +15,7 @@ from croncord.cli.wait_for_run import OUTAGE_SECONDS
 from croncord.cli.wire import path_of
 from croncord.domain.health import named, voters_in
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.typed_text import pairs_in, pairs_text
+from croncord.text.parsing import pairs_in, pairs_text
 
 _DOES: Final = {
     "drain": "Draining {}: no new runs start there, and runs in progress continue.",

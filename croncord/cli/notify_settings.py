@@ -13,7 +13,7 @@ from croncord.cli.secret import read_value
 from croncord.cli.wire import path_of
 from croncord.domain.notification import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
-from croncord.typed_text import route_entries, routes_in
+from croncord.text.parsing import route_entries, routes_in
 
 _SECURITY = ("starttls", "tls", "none")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NoReturn, Protocol, TypeVar
 
 from croncord.cli.connection import DEFAULT_URL
-from croncord.typed_text import pair_in, seconds_in, words_in
+from croncord.text.parsing import pair_in, seconds_in, words_in
 
 Handler = Callable[[argparse.Namespace], int]
 """What a command does: parsed arguments to exit status. Errors are raised, not returned."""

@@ -14,8 +14,8 @@ from croncord.cli.output import Column, note, say, say_json, say_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.wire import path_of
 from croncord.errors import ConfigError, NotFound, Unreachable
-from croncord.reasons import os_error_text
-from croncord.run_files import make_executable, place_below
+from croncord.protocol.artifacts import make_executable, place_below
+from croncord.text.os_errors import os_error_text
 
 _QUIET_SECONDS: Final = 60
 

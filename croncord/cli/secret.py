@@ -12,7 +12,7 @@ from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
 from croncord.cli.wire import path_of
-from croncord.text_files import STANDARD_INPUT, decode_text, name_of, read_bytes
+from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 
 def add_parser(nouns: Nouns[Any]) -> None:

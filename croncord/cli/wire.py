@@ -11,7 +11,7 @@ import msgspec
 from yarl import URL
 
 from croncord.errors import ConfigError
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 Query = Mapping[str, str | int | Sequence[str] | None]
 """Query parameters; None and empty text are not sent."""

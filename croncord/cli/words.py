@@ -5,7 +5,7 @@ import unicodedata
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
+from croncord.text.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
 
 _STEPS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
 _COARSE = 3

@@ -14,13 +14,13 @@ from datetime import datetime
 from typing import Final
 from urllib.parse import urlsplit
 
-from croncord.addresses import is_wildcard, split_address
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.errors import ConfigError, StoreError
+from croncord.net.addresses import is_wildcard, split_address
 from croncord.node.vault import SecretVault
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 from croncord.tls.authority import (
     Authority,
     ends_at,

@@ -16,22 +16,22 @@ from typing import Literal, TextIO
 import msgspec
 
 from croncord import __version__
-from croncord.addresses import split_address
 from croncord.clock import Clock, to_milliseconds
-from croncord.config import Settings, read_key_file
+from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.credentials import Token
 from croncord.domain.level import LEVEL
 from croncord.domain.model import Node, NodeRole
 from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
-from croncord.file_modes import is_shared_by_group
-from croncord.reasons import cannot_listen, os_error_text
+from croncord.net.addresses import split_address
 from croncord.schedule import tzdata_version
 from croncord.state.access_commands import PutToken
 from croncord.state.commands import AnyCommand, InitCluster, PutNode, RemoveNode
 from croncord.state.notify_commands import SetPublicUrl
 from croncord.state.port import Replica
+from croncord.storage.file_modes import is_shared_by_group
+from croncord.text.os_errors import cannot_listen, os_error_text
 
 _OTHERS_READ_OR_WRITE = 0o066
 _FOR_OTHERS = frozenset({"runs"})

@@ -8,20 +8,20 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord import __version__
-from croncord.addresses import is_loopback, split_address
 from croncord.clock import Clock
-from croncord.config import Settings
+from croncord.config.node_identity import NodeIdentity
+from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import ClusterRecord, DataDir, cluster_secret
 from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.level import LEVEL
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, Unreachable
-from croncord.join_messages import JoinAnswer, JoinRequest
+from croncord.net.addresses import is_loopback, split_address
 from croncord.node.instance import instance_id
 from croncord.node.peers import HttpPeers, RefusedCall
 from croncord.node.vault import SecretVault
-from croncord.node_identity import NodeIdentity
+from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls

@@ -8,18 +8,9 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from croncord.addresses import (
-    HTTP_PORT,
-    RAFT_PORT,
-    address_towards,
-    is_loopback,
-    is_own,
-    is_wildcard,
-    split_address,
-)
 from croncord.cli.parser import Verbs
 from croncord.cli.wire import path_of
-from croncord.config import Settings, read_secret
+from croncord.config.settings import Settings, read_secret
 from croncord.daemon.host_setup import (
     CERTIFICATE_FILES,
     Changes,
@@ -28,6 +19,15 @@ from croncord.daemon.host_setup import (
     tls_kind,
 )
 from croncord.errors import ConfigError, Conflict
+from croncord.net.addresses import (
+    HTTP_PORT,
+    RAFT_PORT,
+    address_towards,
+    is_loopback,
+    is_own,
+    is_wildcard,
+    split_address,
+)
 from croncord.node.listeners import own_addresses
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"

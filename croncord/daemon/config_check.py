@@ -9,19 +9,19 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from croncord.addresses import split_address
 from croncord.clock import SystemClock
-from croncord.config import Settings, check_worker, read_secret
+from croncord.config.settings import Settings, check_worker, read_secret
 from croncord.daemon.auto_tls import certificate_hosts, load_ca
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir, cluster_secret
 from croncord.daemon.ownership import acting_as, check_access, other_service_user
 from croncord.daemon.renewal import node_tls
 from croncord.errors import ConfigError, CronCordError
+from croncord.net.addresses import split_address
 from croncord.node.listeners import is_held_through
 from croncord.node.vault import SecretVault
 from croncord.oidc.provider import OidcProvider
-from croncord.reasons import cannot_listen
+from croncord.text.os_errors import cannot_listen
 
 
 def obstacles(settings: Settings) -> list[CronCordError]:

@@ -15,10 +15,10 @@ from functools import partial
 from typing import Any, Final
 
 from croncord import __version__
-from croncord.addresses import split_address
 from croncord.clock import SystemClock
-from croncord.cluster_clock import ClusterClock
-from croncord.config import Settings
+from croncord.clock.cluster import ClusterClock
+from croncord.config.last_failure import noting_failure
+from croncord.config.settings import Settings
 from croncord.daemon.audit_writer import AuditWriter
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.background import BackgroundParts
@@ -45,13 +45,14 @@ from croncord.daemon.role_change import become_worker
 from croncord.daemon.service_manager import ServiceManager
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
-from croncord.last_failure import noting_failure
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.audit_fill import AuditFiller
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
+from croncord.net.addresses import split_address
+from croncord.net.peer_auth import PeerVerifier
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import FileJournal
 from croncord.node.cgroup_root import find_home, label_of
@@ -73,7 +74,7 @@ from croncord.node.vault import SecretVault
 from croncord.node.vitals import VitalsProbe
 from croncord.notify.parts import notify_parts
 from croncord.oidc.provider import OidcProvider
-from croncord.peer_auth import PeerVerifier
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
@@ -81,7 +82,6 @@ from croncord.service import Services
 from croncord.service.workers import WorkerDesk
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
-from croncord.vitals import NodeReport, Vitals
 from croncord.web.api.metrics import MEASURES
 from croncord.web.app import create_app
 from croncord.web.listen import listen

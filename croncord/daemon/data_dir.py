@@ -23,13 +23,13 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from croncord.config import Settings, read_secret
+from croncord.config.node_identity import KnownPlace, NodeIdentity, unknown_place
+from croncord.config.settings import Settings, read_secret
 from croncord.domain.model import Instant, Node, NodeRole
 from croncord.domain.preview import iso_utc
 from croncord.errors import ConfigError, NodeRemoved, StoreError
-from croncord.node_identity import KnownPlace, NodeIdentity, unknown_place
-from croncord.reasons import os_error_text
-from croncord.worker_messages import OwnKey
+from croncord.protocol.worker import OwnKey
+from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
 

@@ -15,11 +15,11 @@ from typing import Any
 
 from yarl import URL
 
-from croncord.addresses import HTTP_PORT
 from croncord.cli.client import Client
 from croncord.cli.connection import Connection
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.errors import CronCordError, NotReady
+from croncord.net.addresses import HTTP_PORT
 from croncord.node.clearing import end_runs
 
 NODES_MAX = 7

@@ -16,10 +16,10 @@ from typing import Final
 
 from croncord.daemon.service_manager import ServiceManager
 from croncord.errors import StoreError
-from croncord.lmdb_env import is_full, next_step
 from croncord.node.temp_dirs import usable_temp_dirs
-from croncord.reasons import os_error_text
-from croncord.reserve import NODE_BYTES, Reserve, free_bytes
+from croncord.storage.disk_reserve import NODE_BYTES, Reserve, free_bytes
+from croncord.storage.lmdb_env import is_full, next_step
+from croncord.text.os_errors import os_error_text
 
 LOOK_SECONDS: Final = 5.0
 START_BYTES: Final = 8 * 1024 * 1024

@@ -4,10 +4,10 @@ import asyncio
 from collections import deque
 from collections.abc import Mapping, Sequence
 
+from croncord.clock.pacing import paced
 from croncord.domain.run import Run
 from croncord.errors import StoreError
 from croncord.logs.ledger import RunLedger
-from croncord.pacing import paced
 from croncord.state.commands import AnyCommand
 from croncord.state.port import Replica
 from croncord.state.state import Outcome

@@ -14,8 +14,8 @@ from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.cli.output import note, say, say_json
 from croncord.clock import SystemClock
-from croncord.config import Settings, default_data_dir, load_settings
-from croncord.config_file import read_config_file
+from croncord.config.file import read_config_file
+from croncord.config.settings import Settings, default_data_dir, load_settings
 from croncord.daemon.auto_tls import certificate_hosts, has_ca
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of, write_private
@@ -24,8 +24,8 @@ from croncord.daemon.renewal import node_tls
 from croncord.daemon.stopped_node import SERVICE_CONFIG
 from croncord.daemon.systemd_service import SystemdService
 from croncord.errors import ConfigError, Conflict
-from croncord.reasons import os_error_text
-from croncord.text_files import read_text
+from croncord.text.files import read_text
+from croncord.text.os_errors import os_error_text
 
 CERTIFICATE_FILES: Final = {"tls_cert": "cert.pem", "tls_key": "key.pem", "tls_ca": "ca.pem"}
 """The settings for a certificate of the user's own CA, and the names of their copies."""

@@ -12,12 +12,11 @@ import tempfile
 from pathlib import Path
 from typing import Any, Final, get_args
 
-from croncord.addresses import HTTP_PORT, with_scheme
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns
 from croncord.cli.wire import path_of
 from croncord.clock import SystemClock
-from croncord.config import Settings, read_key_file
+from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.cluster_entry import ask_to_join, store_answer
 from croncord.daemon.data_dir import ClusterRecord
 from croncord.daemon.host_setup import (
@@ -31,7 +30,8 @@ from croncord.daemon.joining import cluster_id_at
 from croncord.daemon.renewal import node_tls
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, Conflict, CronCordError, NodeRemoved, Unreachable
-from croncord.join_messages import JoinAnswer
+from croncord.net.addresses import HTTP_PORT, with_scheme
+from croncord.protocol.join import JoinAnswer
 from croncord.raft.invitation import id_of_token, pinned_ca
 
 ADMISSION_SECONDS: Final = 60

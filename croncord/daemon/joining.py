@@ -9,13 +9,13 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from croncord.addresses import HTTP_PORT
 from croncord.clock import Clock
 from croncord.domain.run import milliseconds
 from croncord.errors import ConfigError, CronCordError, StartBlocked, Unreachable
-from croncord.join_messages import JoinAnswer, JoinRequest
+from croncord.net.addresses import HTTP_PORT
+from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.invitation import JoinCall
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from croncord.errors import Conflict, CronCordError
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.node.peers import HttpPeers
-from croncord.ports import LogKey, LogStatus, RunFilter, RunLogs
+from croncord.protocol.ports import LogKey, LogStatus, RunFilter, RunLogs
 from croncord.state.port import Replica
 
 ROWS_AT_ONCE: Final = 200

@@ -22,7 +22,7 @@ from croncord.logs.survey import Survey
 from croncord.logs.taken_back import TakenBackRows
 from croncord.metrics import Family, Sample, counter, gauge
 from croncord.node.peers import HttpPeers
-from croncord.ports import Absence
+from croncord.protocol.ports import Absence
 from croncord.state.port import Replica
 
 RETRY_SECONDS: Final = 1.0

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from croncord.cli.own_service import unit_properties
-from croncord.config import default_data_dir
+from croncord.config.node_identity import KnownPlace
+from croncord.config.settings import default_data_dir
 from croncord.daemon.data_dir import place_of
 from croncord.errors import ConfigError
-from croncord.file_modes import user_name
-from croncord.node_identity import KnownPlace
+from croncord.storage.file_modes import user_name
 
 _IMPORTED_ON_DEMAND: Final = (
     "encodings.ascii",

@@ -14,7 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from croncord.clock import Clock
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.service_manager import ServiceManager

@@ -22,7 +22,7 @@ from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
 from croncord.cli.words import plural, printable
 from croncord.clock import SystemClock, to_milliseconds
-from croncord.config import Settings, load_settings, read_secret
+from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import RESTORING, DataDir
 from croncord.daemon.ownership import checked_place_of, service_user

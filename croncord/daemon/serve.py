@@ -14,7 +14,8 @@ from typing import Any, get_args
 from croncord.cli.errors import report
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Nouns
-from croncord.config import Settings, check_worker, load_settings
+from croncord.config.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
+from croncord.config.settings import Settings, check_worker, load_settings
 from croncord.daemon import service_unit
 from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, start_anew
@@ -25,7 +26,6 @@ from croncord.domain.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.own_process import raise_open_files
-from croncord.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """With Python's 700 what a crowd of runs holds for some seconds is looked through again and again."""

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.errors import NodeRemoved
-from croncord.proxies import PROXY_VARIABLES, has_credentials
+from croncord.net.proxies import PROXY_VARIABLES, has_credentials
 from croncord.tls.trust import CA_VARIABLES
 
 OPTION: Final = "--print-unit"

@@ -17,7 +17,7 @@ from croncord.errors import StoreError
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.state.audit_chain import chained
 from croncord.state.image import decode_image
 from croncord.state.restoring import Restoring, on_disk_of

@@ -19,7 +19,9 @@ import msgspec
 
 from croncord import __version__
 from croncord.clock import SystemClock, to_milliseconds
-from croncord.config import Settings
+from croncord.config.last_failure import noting_failure
+from croncord.config.node_identity import NodeIdentity
+from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import RETRY_SECONDS, prepare_data_dir, says_the_same
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.data_dir import DataDir, cluster_secret, removal_of, start_anew
@@ -29,8 +31,6 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.domain.level import LEVEL
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
-from croncord.file_modes import chown_hint
-from croncord.last_failure import noting_failure
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import FileJournal
 from croncord.node.attachment import Attachment
@@ -41,13 +41,13 @@ from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.runner import ProcessRunner
 from croncord.node.vitals import VitalsProbe
 from croncord.node.worker_credentials import WorkerCredentials
-from croncord.node_identity import NodeIdentity
-from croncord.ports import Vault
-from croncord.reasons import os_error_text
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import Attach, Dismissed
 from croncord.state.commands import PutNode, RemoveNode
+from croncord.storage.file_modes import chown_hint
+from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import calling_context, verifying_context
-from croncord.vitals import Vitals
-from croncord.worker_messages import Attach, Dismissed
 
 log = logging.getLogger(__name__)
 

@@ -59,7 +59,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     open_runs: int
     nodes: tuple[str, ...]
     key_ids: tuple[str, ...] = ()
-    """Which keys its secrets are sealed with; see `croncord.ports.Vault`."""
+    """Which keys its secrets are sealed with; see `croncord.protocol.ports.Vault`."""
     encrypted_ca: bytes = b""
     """Key and certificate of the CA of a cluster with automatic TLS."""
     ledger: bool = False

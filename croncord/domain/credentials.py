@@ -158,7 +158,7 @@ class Secret(Value, frozen=True, kw_only=True):
 
     name: Variable
     sealed: bytes
-    """Encrypted with a key that is not part of what is agreed; see `croncord.ports.Vault`."""
+    """Encrypted with a key that is not part of what is agreed; see `croncord.protocol.ports.Vault`."""
     key_id: str
     """Which key that was."""
     tags: Tags = ()

@@ -9,7 +9,7 @@ from typing import Final
 
 from croncord.domain.model import SECONDS_MAX
 from croncord.schedule import zone_info
-from croncord.typed_text import seconds_in
+from croncord.text.parsing import seconds_in
 
 _CLOCK: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", re.ASCII)
 

@@ -26,7 +26,7 @@ from icalendar.timezone.zoneinfo import ZONEINFO
 from croncord.domain.model import PERIODS_MAX, Period
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import zone_info
-from croncord.text_files import plain_lines
+from croncord.text.files import plain_lines
 
 BACK: Final = timedelta(days=366)
 AHEAD: Final = timedelta(days=5 * 366)

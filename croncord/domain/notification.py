@@ -111,7 +111,7 @@ class Channel(_Value, frozen=True, kw_only=True):
     shown: str
     """What people may see of it: the host of an address, not its path, which may be a secret."""
     sealed: bytes = b""
-    """Its address, and its key if it has one, encrypted; see `croncord.ports.Vault`."""
+    """Its address, and its key if it has one, encrypted; see `croncord.protocol.ports.Vault`."""
     key_id: str = ""
     """Which key it was encrypted with."""
     to: tuple[MailAddress, ...] = ()

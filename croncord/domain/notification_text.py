@@ -4,11 +4,11 @@ import re
 from datetime import datetime, timedelta
 from typing import Any
 
-from croncord.ansi import readable
 from croncord.domain.alert_rules import alerts_once
 from croncord.domain.gates import GATES, Source
 from croncord.domain.notification import Notice
 from croncord.domain.preview import iso_utc
+from croncord.text.ansi import readable
 
 _HOW = {"failed": "failed", "timed_out": "timed out"}
 _RUN_OF = {

@@ -39,7 +39,7 @@ class LogInfo(Value, frozen=True, kw_only=True):
 
 
 class RunFiles(Value, frozen=True, kw_only=True):
-    """What a script left in `$CRONCORD_FILES`; see `croncord.run_files`."""
+    """What a script left in `$CRONCORD_FILES`; see `croncord.protocol.artifacts`."""
 
     count: int = 0
     bytes: int = 0

@@ -26,7 +26,7 @@ from croncord.domain.parameters import (
 from croncord.domain.written_fields import explain_misplaced, plain_fields
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
-from croncord.text_files import decode_text
+from croncord.text.files import decode_text
 
 SCHEDULES_MAX = 20
 ENVIRONMENT_ENTRIES_MAX = 500

@@ -16,7 +16,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.parameters import as_text, with_texts
 from croncord.errors import FieldError, ScheduleError
 from croncord.schedule import as_typed, instant_in
-from croncord.typed_text import seconds_in
+from croncord.text.parsing import seconds_in
 
 _SPANS: Final = tuple(name.rpartition(".")[::2] for name in fields_of_kind(Kind.SPAN))
 _SPAN_CHARACTERS_MAX: Final = 200

@@ -18,7 +18,7 @@ from croncord.importing.cronicle_script import take_script
 from croncord.importing.found import Found, Refused, free_name, is_on, whole
 from croncord.importing.timing import WallTimes
 from croncord.schedule import zone_info
-from croncord.text_files import decode_text
+from croncord.text.files import decode_text
 
 _RANGES = {
     "minutes": (0, 59),

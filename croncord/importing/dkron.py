@@ -15,7 +15,7 @@ from croncord.errors import ConfigError
 from croncord.importing.dkron_schedule import fill_in, go_seconds, read_schedule
 from croncord.importing.found import Found, Refused, free_name, json_of, table, whole
 from croncord.importing.timing import Bounded, Once, WallTimes
-from croncord.text_files import decode_text
+from croncord.text.files import decode_text
 
 _OVERLAPS = {"": "allow", "allow": "allow", "forbid": "skip", "replace": "replace"}
 _CONFIG = frozenset(

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 
 from croncord.errors import ConfigError
 from croncord.importing.yaml_text import parse_yaml
-from croncord.typed_text import exact_number
+from croncord.text.parsing import exact_number
 
 TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "toml", "json"]
 

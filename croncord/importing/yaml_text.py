@@ -12,7 +12,7 @@ import sys
 from typing import Any, Final
 
 from croncord.errors import ConfigError
-from croncord.typed_text import exact_number
+from croncord.text.parsing import exact_number
 
 VALUES_MAX: Final = 1_000_000
 """Above what 20,000 jobs have."""

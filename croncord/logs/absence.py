@@ -9,7 +9,7 @@ from croncord.domain.run import LogInfo
 from croncord.errors import CronCordError, NotFound
 from croncord.logs.copying import Reach
 from croncord.logs.tally import is_same_output
-from croncord.ports import Absence, LogKey
+from croncord.protocol.ports import Absence, LogKey
 
 KEYS_AT_ONCE: Final = 500
 SKIP_SECONDS: Final = 5.0

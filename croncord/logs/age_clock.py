@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from croncord.clock import to_milliseconds
-from croncord.cluster_clock import ClusterClock
-from croncord.reasons import os_error_text
+from croncord.clock.cluster import ClusterClock
+from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
 

@@ -41,7 +41,7 @@ _log = logging.getLogger(__name__)
 
 
 class AuditLog(DayStore[AuditEntry]):
-    """Implements `croncord.ports.AuditTrail` and `AuditPages`."""
+    """Implements `croncord.protocol.ports.AuditTrail` and `AuditPages`."""
 
     NAME = "audit log"
     TABLE = _TABLE

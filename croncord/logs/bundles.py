@@ -16,7 +16,7 @@ from croncord.errors import CronCordError
 from croncord.logs.copying import Reach, Wish
 from croncord.logs.disk import INLINE_BYTES_MAX
 from croncord.logs.local import LocalLogs
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 GATHER_SECONDS: Final = 0.1
 """So long others may join before a node is asked."""

@@ -22,7 +22,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from croncord.lmdb_env import is_shortage
 from croncord.logs.block_table import after_block, blocks_from
 from croncord.logs.blocks import DamagedError, decode_block, decode_header
 from croncord.logs.days import BLOCKS
@@ -38,6 +37,7 @@ from croncord.logs.disk import (
 from croncord.logs.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
 from croncord.logs.soundness import DAMAGED, SOUND
 from croncord.logs.store import Store
+from croncord.storage.lmdb_env import is_shortage
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Compressed bytes that a scrub reads: what it takes from a disk, and about 5 % of a core."""

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from croncord.errors import FieldError, Invalid
-from croncord.frames import decode_frames
 from croncord.logs.blocks import BLOCK_BYTES, BlockHeader
+from croncord.protocol.log_frames import decode_frames
 
 CHUNK_BYTES: Final = 64 * 1024
 

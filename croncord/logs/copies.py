@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, Protocol
 from croncord.domain.lifecycle import RunState
 from croncord.domain.policy import keepers
 from croncord.domain.run import LogInfo, Run
-from croncord.ports import Ledger, LogKey, LogStatus
+from croncord.protocol.ports import Ledger, LogKey, LogStatus
 from croncord.state.commands import (
     AnyCommand,
     ClaimRuns,

@@ -16,7 +16,7 @@ from croncord.errors import CronCordError
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import closing, framed_prefix_sha256
 from croncord.logs.tally import is_same_output
-from croncord.ports import LogKey, Peers
+from croncord.protocol.ports import LogKey, Peers
 
 PAUSE_SECONDS_MAX: Final = 10.0
 AGREED_SECONDS: Final = 1.0

@@ -42,7 +42,7 @@ from croncord.logs.keys import (
     unpack_row,
 )
 from croncord.logs.store import Reading, Store
-from croncord.reserve import DELETION_BYTES, Reserve
+from croncord.storage.disk_reserve import DELETION_BYTES, Reserve
 
 JOURNAL: Final = "jrn"
 ROWS: Final = "run"

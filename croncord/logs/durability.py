@@ -14,7 +14,7 @@ from croncord.clock import Clock
 from croncord.domain.policy import confirmed
 from croncord.errors import CronCordError
 from croncord.logs.local import LocalLogs
-from croncord.ports import LogKey, Peers
+from croncord.protocol.ports import LogKey, Peers
 from croncord.state.port import Replica
 
 LOOK_SECONDS: Final = 1.0

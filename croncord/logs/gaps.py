@@ -20,7 +20,7 @@ from croncord.logs.disk import SETTINGS
 from croncord.logs.keys import with_check, without_check
 from croncord.logs.ledger_changes import ChangePosition
 from croncord.logs.store import Reading, Store, Writing
-from croncord.ports import Absence, LogKey
+from croncord.protocol.ports import Absence, LogKey
 
 _TOTALS: Final = b"gap-totals"
 _PROGRESS: Final = b"survey"

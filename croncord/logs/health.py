@@ -7,7 +7,7 @@ from typing import Final
 from croncord.clock import Clock
 from croncord.domain.health import HealthCheck
 from croncord.logs.local import LocalLogs
-from croncord.ports import Absence
+from croncord.protocol.ports import Absence
 
 ALARM_TIME: Final = timedelta(hours=24)
 """How long a loss fails the health check. Nothing brings it back, so it then becomes a warning."""

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from croncord.domain.run import LogInfo
-from croncord.frames import decode_frames
 from croncord.logs.blocks import DAMAGED_HINT, DamagedError
 from croncord.logs.chunks import Position, from_frame
 from croncord.logs.disk import Disk, unpack_inline
@@ -15,7 +14,8 @@ from croncord.logs.keys import LogRow, pack, unpack, unpack_row
 from croncord.logs.live import LiveLog
 from croncord.logs.live_logs import LiveLogs
 from croncord.logs.tally import Tally
-from croncord.ports import LogKey, LogStatus
+from croncord.protocol.log_frames import decode_frames
+from croncord.protocol.ports import LogKey, LogStatus
 
 READ_BYTES: Final = 256 * 1024
 """A reader gets about so much at a time, and that much is in memory for it."""

@@ -17,7 +17,7 @@ import msgspec
 from croncord.domain.run import LogInfo
 from croncord.errors import FieldError, Invalid
 from croncord.logs.blocks import DamagedError
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 KEY_BYTES: Final = 17
 BLOCK_KEY_BYTES: Final = KEY_BYTES + 8

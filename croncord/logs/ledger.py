@@ -21,6 +21,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Final, TypeVar
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary
 from croncord.errors import FieldError, Invalid
@@ -55,8 +56,7 @@ from croncord.logs.ledger_rows import (
 from croncord.logs.newest_rows import NewestRows
 from croncord.logs.state_counts import count_states
 from croncord.logs.store import Reading, Store, Writing
-from croncord.pacing import checkpoint
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 PAGE_ROWS: Final = 300
 """What another node gets at a time."""
@@ -73,7 +73,7 @@ _log = logging.getLogger(__name__)
 
 
 class RunLedger(DayStore[Run | None]):
-    """Implements `croncord.ports.Ledger`; None stands for a row to delete."""
+    """Implements `croncord.protocol.ports.Ledger`; None stands for a row to delete."""
 
     NAME = "run history"
     TABLE = ROWS

@@ -28,7 +28,7 @@ from croncord.logs.ledger_rows import (
     wanted_prefixes,
 )
 from croncord.logs.store import Reading
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 STEPS_MAX: Final = 50_000
 """An intersection of indexes gives up after so many steps, about a tenth of a second."""

@@ -17,7 +17,7 @@ from croncord.domain.run import Run, milliseconds
 from croncord.logs.blocks import DamagedError
 from croncord.logs.keys import day_of, with_check, without_check
 from croncord.logs.keys import pack_run as _pack_id
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 T = TypeVar("T")
 

@@ -13,10 +13,10 @@ import asyncio
 from collections.abc import Sequence
 
 from croncord.errors import Conflict
-from croncord.frames import END, SYSTEM, Frame, decode_frames, encode_frame, encode_gap
 from croncord.logs.chunks import CHUNK_BYTES, Chunk, Position, from_frame, merge
 from croncord.logs.keys import LogRow
 from croncord.logs.tally import Tally, output_bytes
+from croncord.protocol.log_frames import END, SYSTEM, Frame, decode_frames, encode_frame, encode_gap
 
 
 class LiveLog:

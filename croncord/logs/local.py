@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.run import LogInfo
 from croncord.errors import Conflict, NotFound, StoreError
 from croncord.logs.blocks import DAMAGED_HINT, DamagedError
@@ -24,8 +25,7 @@ from croncord.logs.recovery import recover, try_to_recover
 from croncord.logs.start_check import check_before_open, mark_closed, mark_open
 from croncord.logs.tally import Tally, is_same_output
 from croncord.logs.writer import RETRY_SECONDS, GroupWriter
-from croncord.pacing import checkpoint
-from croncord.ports import LogKey, LogStatus
+from croncord.protocol.ports import LogKey, LogStatus
 
 ROOM_BYTES: Final = 32 * 1024 * 1024
 """So much may wait for the disk. Beyond it feeders wait, or drop when the disk refuses."""

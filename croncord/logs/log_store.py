@@ -20,7 +20,15 @@ from croncord.logs.reading import (
 )
 from croncord.logs.search import LocalSearch
 from croncord.logs.upstream import Upstream
-from croncord.ports import Absence, LogChunk, LogKey, LogStatus, Peers, SearchAnswer, SearchOrder
+from croncord.protocol.ports import (
+    Absence,
+    LogChunk,
+    LogKey,
+    LogStatus,
+    Peers,
+    SearchAnswer,
+    SearchOrder,
+)
 
 _Source = Callable[[int], AsyncIterator[bytes]]
 
@@ -30,7 +38,7 @@ def _nowhere(_node: str) -> str | None:
 
 
 class LogStore:
-    """Implements `croncord.ports.RunLogs`."""
+    """Implements `croncord.protocol.ports.RunLogs`."""
 
     def __init__(
         self,

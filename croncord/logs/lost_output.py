@@ -23,7 +23,7 @@ from croncord.domain.policy import recovery_quorum
 from croncord.domain.run import LogInfo
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.logs.local import LocalLogs
-from croncord.ports import LogKey, LogStatus, Peers
+from croncord.protocol.ports import LogKey, LogStatus, Peers
 from croncord.state.commands import CloseLogs, LogClosure
 from croncord.state.port import Replica
 

@@ -6,13 +6,13 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, Literal
 
+from croncord.clock.pacing import checkpoint
 from croncord.errors import NotFound, Unreachable
-from croncord.frames import STDERR, STDOUT, SYSTEM, Frame, decode_frames, shown
 from croncord.logs.held import READ_BYTES
 from croncord.logs.local import LocalLogs
 from croncord.logs.tally import output_bytes
-from croncord.pacing import checkpoint
-from croncord.ports import LogChunk, LogKey
+from croncord.protocol.log_frames import STDERR, STDOUT, SYSTEM, Frame, decode_frames, shown
+from croncord.protocol.ports import LogChunk, LogKey
 
 COALESCE_SECONDS: Final = 0.002
 """A follower waits this long for more before it passes on a few bytes."""

@@ -4,13 +4,13 @@ import logging
 from collections.abc import Iterator
 
 from croncord.errors import StoreError
-from croncord.frames import decode_frames
 from croncord.logs.blocks import DamagedError
 from croncord.logs.chunks import Block, Chunk, Position, cut_blocks, from_frame
 from croncord.logs.disk import Batch, Disk
 from croncord.logs.journal import Record, decode_entry
 from croncord.logs.keys import LogRow, unpack
 from croncord.logs.tally import output_bytes
+from croncord.protocol.log_frames import decode_frames
 
 _log = logging.getLogger(__name__)
 

@@ -19,7 +19,7 @@ from croncord.errors import CronCordError
 from croncord.logs.copies import Follower
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import output_prefix_sha256
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.state.commands import CloseLogs, LogClosure
 from croncord.state.port import Replica
 

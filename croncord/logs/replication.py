@@ -21,7 +21,7 @@ from croncord.logs.bundles import Bundles
 from croncord.logs.copying import Copying, Reach, Wish
 from croncord.logs.local import LocalLogs
 from croncord.logs.start_polling import Beginnings
-from croncord.ports import LogKey, Peers
+from croncord.protocol.ports import LogKey, Peers
 
 PAUSE_SECONDS: Final = 0.2
 FOLLOWING_MAX: Final = 512

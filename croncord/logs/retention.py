@@ -20,6 +20,7 @@ from types import MappingProxyType
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain import model
 from croncord.domain.model import Job
 from croncord.domain.run import Run
@@ -30,8 +31,7 @@ from croncord.logs.keys import day_of, day_start
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import first_id
 from croncord.logs.local import DELETED_AT_ONCE, LocalLogs
-from croncord.pacing import paced
-from croncord.ports import LogKey, RunFilter
+from croncord.protocol.ports import LogKey, RunFilter
 
 PASS_SECONDS: Final = 60.0
 JOBS_AT_ONCE: Final = 200

@@ -17,13 +17,13 @@ from typing import Final
 
 import msgspec
 
+from croncord.clock.pacing import checkpoint
 from croncord.errors import NotFound, StoreError, Unreachable
-from croncord.frames import STDERR, STDOUT, decode_frames
 from croncord.logs import regex_worker
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import local_frames
-from croncord.pacing import checkpoint
-from croncord.ports import LogKey, SearchAnswer, SearchHit, SearchOrder
+from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
+from croncord.protocol.ports import LogKey, SearchAnswer, SearchHit, SearchOrder
 
 BUDGET_SECONDS: Final = 2.0
 PATIENCE_SECONDS: Final = 2.0

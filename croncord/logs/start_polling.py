@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from croncord.domain.run import LogInfo
 from croncord.errors import CronCordError
 from croncord.logs.copying import Reach, Wish
-from croncord.ports import LogKey, LogStatus
+from croncord.protocol.ports import LogKey, LogStatus
 
 LOOK_SECONDS: Final = 0.5
 """How soon a run that had not begun is asked for again; its end is told anyhow."""

@@ -7,11 +7,11 @@ from datetime import datetime
 from itertools import islice, takewhile
 from typing import Final
 
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.lifecycle import OPEN_STATES, RunState
 from croncord.domain.run import Run
 from croncord.logs.ledger_rows import PAIR, first_id, index_prefix
 from croncord.logs.store import Store
-from croncord.pacing import checkpoint, paced
 
 _KEYS_AT_ONCE: Final = 500
 _FINAL_STATES: Final = tuple(sorted({*RunState} - OPEN_STATES))

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from croncord.errors import StoreError
-from croncord.lmdb_env import Environment, LmdbError, MapFull, is_damage, next_step
 from croncord.logs.blocks import DamagedFileError
 from croncord.logs.soundness import DATA_FILE
+from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, next_step
 
 TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512

@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain.run import Run
 from croncord.errors import StoreError
 from croncord.logs.absence import Locator, Query
@@ -24,8 +25,7 @@ from croncord.logs.health import ALARM_TIME
 from croncord.logs.ledger import RunLedger
 from croncord.logs.local import LocalLogs
 from croncord.logs.replication import Replicator
-from croncord.pacing import paced
-from croncord.ports import Absence, LogKey, RunFilter
+from croncord.protocol.ports import Absence, LogKey, RunFilter
 from croncord.state.port import Replica
 from croncord.state.worker_orders import members_of
 

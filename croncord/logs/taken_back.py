@@ -10,14 +10,14 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.clock.pacing import checkpoint
 from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Job, SetBack
 from croncord.domain.run import Run
 from croncord.domain.ticks import tick_run_id
 from croncord.errors import StoreError
 from croncord.logs.ledger import RunLedger
-from croncord.pacing import checkpoint
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.state.port import Replica
 
 log = logging.getLogger(__name__)

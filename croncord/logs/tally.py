@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Sequence
 
 from croncord.domain.run import LogInfo
-from croncord.frames import END, Frame, gap_bytes
+from croncord.protocol.log_frames import END, Frame, gap_bytes
 
 
 def output_bytes(frames: Sequence[Frame]) -> bytes:

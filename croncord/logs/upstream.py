@@ -12,7 +12,7 @@ from typing import Final
 
 from croncord.errors import CronCordError, Unreachable
 from croncord.logs.reading import closing
-from croncord.ports import LogKey, Peers
+from croncord.protocol.ports import LogKey, Peers
 
 KEPT_BYTES: Final = 1024 * 1024
 """Of each output that is followed; so far may a reader be behind."""

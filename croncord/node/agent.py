@@ -29,7 +29,7 @@ from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.result_queue import ResultQueue, result_of, unstarted
 from croncord.node.sealed_outputs import audience
 from croncord.node.starter import AssignmentRevoked, Starter, was_claimed_along
-from croncord.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
 from croncord.state.overlapping import running_beside
 from croncord.state.port import AgreedState

@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from croncord.errors import StoreError
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 REWRITE_BYTES: Final = 1024 * 1024
 """A file that has grown by so much is written afresh without what is done."""

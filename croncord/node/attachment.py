@@ -21,13 +21,9 @@ from croncord.domain.run import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.member_link import MemberLink, Route, connect
 from croncord.node.worker_credentials import WorkerCredentials
-from croncord.ports import LogKey
-from croncord.state.commands import AnyCommand, encode_command
-from croncord.state.port import ReplicaStatus
-from croncord.state.state import ClusterState, Outcome, Refusal
-from croncord.state.worker_orders import state_of
-from croncord.vitals import Vitals
-from croncord.worker_messages import (
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import (
     Attach,
     CatchUp,
     Decided,
@@ -42,6 +38,10 @@ from croncord.worker_messages import (
     Revoked,
     Told,
 )
+from croncord.state.commands import AnyCommand, encode_command
+from croncord.state.port import ReplicaStatus
+from croncord.state.state import ClusterState, Outcome, Refusal
+from croncord.state.worker_orders import state_of
 
 PERIOD_SECONDS: Final = 1.0
 REPORT_SECONDS: Final = 2.5

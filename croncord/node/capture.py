@@ -1,6 +1,6 @@
 """What the shim writes down of a script's output, within a limit and whatever the disk does.
 
-Imported by the shim: standard library and `croncord.frames` only.
+Imported by the shim: standard library and `croncord.protocol.log_frames` only.
 """
 
 import os
@@ -8,12 +8,20 @@ import time
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
-from croncord.frames import END, HEADER_BYTES, STDERR, STDOUT, SYSTEM, encode_frame, encode_gap
 from croncord.node.live_preview import Glimpses
 from croncord.node.mask import Mask
 from croncord.node.output_record import OutputRecorder
 from croncord.node.spawn import boottime
 from croncord.node.tail import Tail
+from croncord.protocol.log_frames import (
+    END,
+    HEADER_BYTES,
+    STDERR,
+    STDOUT,
+    SYSTEM,
+    encode_frame,
+    encode_gap,
+)
 
 __all__ = ["STDERR", "STDOUT", "Capture"]
 

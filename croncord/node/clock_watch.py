@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.cluster_clock import ClockReading, ClusterClock
+from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import CronCordError
 from croncord.node.node_reports import NodeReports
 from croncord.state.port import Replica

@@ -17,7 +17,7 @@ from croncord.domain.run import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.parameter_check import ParameterCheck, needs_check
 from croncord.node.upstream_inputs import UpstreamInputs, cause_variables
-from croncord.ports import LogKey, Runner, UpstreamFiles, Vault
+from croncord.protocol.ports import LogKey, Runner, UpstreamFiles, Vault
 from croncord.state.port import AgreedState
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import FindRun, cause_chain, upstream_ids

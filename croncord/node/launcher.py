@@ -204,7 +204,12 @@ def _shim_code(directory: Path | None) -> IO[bytes]:
 
 
 def _write_archive(file: IO[bytes]) -> None:
-    names = ["croncord", "croncord.frames", "croncord.output_lines", "croncord.node"]
+    names = [
+        "croncord",
+        "croncord.protocol.log_frames",
+        "croncord.protocol.script_outputs",
+        "croncord.node",
+    ]
     names += [f"croncord.node.{name}" for name in _SHIM]
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("__main__.py", "from croncord.node.takeover import main\nmain()\n")

@@ -21,12 +21,9 @@ import msgspec
 
 from croncord.domain.run import NO_FILES, LogInfo, RunFiles
 from croncord.errors import CronCordError, StoreError
-from croncord.frames import HEADER_BYTES, PAYLOAD_BYTES_MAX
 from croncord.node import rundir
 from croncord.node.kill import boot_id
-from croncord.ports import LogKey, OutputBehind, ScriptOutputs
-from croncord.reasons import os_error_text
-from croncord.run_files import (
+from croncord.protocol.artifacts import (
     PART_BYTES_MAX,
     SPECIAL_FILE,
     SYMBOLIC_LINK,
@@ -35,6 +32,9 @@ from croncord.run_files import (
     LeftOutFile,
     Listing,
 )
+from croncord.protocol.log_frames import HEADER_BYTES, PAYLOAD_BYTES_MAX
+from croncord.protocol.ports import LogKey, OutputBehind, ScriptOutputs
+from croncord.text.os_errors import os_error_text
 
 COUNT_MAX: Final = 1000
 """So many files are kept of a run."""

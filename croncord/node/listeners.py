@@ -6,7 +6,7 @@ from pathlib import Path
 
 import psutil
 
-from croncord.addresses import is_wildcard
+from croncord.net.addresses import is_wildcard
 
 
 def own_addresses() -> list[str]:

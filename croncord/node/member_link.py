@@ -1,6 +1,6 @@
 """A worker's connection to a member: one request over HTTP that both sides go on speaking in.
 
-See `croncord.worker_messages`; the other end is `croncord.web.worker_door`. Plain streams do, and spare
+See `croncord.protocol.worker`; the other end is `croncord.web.worker_door`. Plain streams do, and spare
 each worker the 10 MiB that an HTTP library takes.
 """
 
@@ -17,10 +17,8 @@ from urllib.parse import quote, urlsplit
 import msgspec
 
 from croncord.errors import CronCordError, OutcomeUnknown, Unauthenticated, Unreachable
-from croncord.peer_auth import PeerSigner
-from croncord.reasons import os_error_text
-from croncord.tls import UNTRUSTED_CODES
-from croncord.worker_messages import (
+from croncord.net.peer_auth import PeerSigner
+from croncord.protocol.worker import (
     CODE_BYTES,
     KEY_HEADER,
     NONCE_BYTES,
@@ -38,6 +36,8 @@ from croncord.worker_messages import (
     length_of,
     revocation_of,
 )
+from croncord.text.os_errors import os_error_text
+from croncord.tls import UNTRUSTED_CODES
 
 CONNECT_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 20.0

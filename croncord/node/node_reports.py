@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.vitals import NodeReport, RunningScripts, Vitals
+from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000

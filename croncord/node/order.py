@@ -28,14 +28,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from croncord.frames import END, encode_frame
 from croncord.node import rundir
 from croncord.node.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.rundir import StartRefused
 from croncord.node.script import prepare_script
 from croncord.node.temp_dirs import SHARED_MEMORY, usable_temp_dirs
-from croncord.ports import LaunchRequest, LogKey
+from croncord.protocol.log_frames import END, encode_frame
+from croncord.protocol.ports import LaunchRequest, LogKey
 
 _FALLBACK_HOME: Final = "/"
 _FALLBACK_SHELL: Final = "/bin/sh"

@@ -13,11 +13,11 @@ from croncord.domain.run import NOTHING_INHERITED, PARAMETER_SEAL, GivenSecret, 
 from croncord.errors import StoreError
 from croncord.node.sealed_outputs import output_label, withheld_unless_for
 from croncord.node.vault import SecretVault
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
+from croncord.protocol.worker import Orders
 from croncord.state.commands import FinishRuns, RunResult
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import upstream_ids
-from croncord.worker_messages import Orders
 
 
 class OrderSecrets:

@@ -17,7 +17,7 @@ from croncord.domain.run import milliseconds
 from croncord.node import rundir
 from croncord.node.cgroup import Cgroup, group_of
 from croncord.node.kill import Ending, Process, boot_id, find_processes, marks_of, send
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 
 def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:

@@ -15,9 +15,9 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from croncord.frames import decode_frames
 from croncord.node.mask import CHARACTERS_MIN, STARS, Mask
-from croncord.output_lines import UNNAMED, CommandLines, Outputs
+from croncord.protocol.log_frames import decode_frames
+from croncord.protocol.script_outputs import UNNAMED, CommandLines, Outputs
 
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}

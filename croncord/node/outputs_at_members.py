@@ -16,8 +16,8 @@ from croncord.domain.run import FILES_FROM, LogInfo
 from croncord.errors import CronCordError, Forbidden, Unreachable
 from croncord.node.attachment import Attachment
 from croncord.node.member_link import MemberLink
-from croncord.ports import LogChunk, LogKey, OutputBehind
-from croncord.worker_messages import (
+from croncord.protocol.ports import LogChunk, LogKey, OutputBehind
+from croncord.protocol.worker import (
     AppendOutput,
     CatchUp,
     CloseOutput,
@@ -48,7 +48,7 @@ class _Feed:
 
 
 class OutputsAtMembers:
-    """Implements `croncord.ports.ScriptOutputs`. Waits as long as no member answers."""
+    """Implements `croncord.protocol.ports.ScriptOutputs`. Waits as long as no member answers."""
 
     def __init__(self, attachment: Attachment) -> None:
         self._attachment = attachment

@@ -12,7 +12,7 @@ from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.parameters import read_value
 from croncord.domain.run import Run
-from croncord.pattern_process import run_tasks
+from croncord.text.regex_process import run_tasks
 
 _PROCESSES_MAX: Final = 2
 

@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from croncord.clock import Clock
 from croncord.errors import CronCordError, NotFound
 from croncord.node.peers import RefusedCall
-from croncord.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.state.port import Replica, ReplicaStatus
 
 PERIOD_SECONDS: Final = 1.0

@@ -10,7 +10,7 @@ import msgspec
 from yarl import URL
 
 from croncord.clock import Clock
-from croncord.cluster_clock import ClockReading
+from croncord.clock.cluster import ClockReading
 from croncord.domain.audit import AuditEntry
 from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
@@ -23,12 +23,12 @@ from croncord.errors import (
     Unauthenticated,
     Unreachable,
 )
-from croncord.peer_auth import PeerSigner
-from croncord.peer_status import PeerStatus
-from croncord.ports import LogKey, LogStatus, SearchAnswer, SearchOrder
-from croncord.reasons import os_error_text
+from croncord.net.peer_auth import PeerSigner
+from croncord.protocol.peer_status import PeerStatus
+from croncord.protocol.ports import LogKey, LogStatus, SearchAnswer, SearchOrder
+from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.text.os_errors import os_error_text
 from croncord.tls.node_certificate import NodeTls
-from croncord.vitals import NodeReport, Vitals
 
 CONNECT_SECONDS: Final = 3.0
 ANSWER_SECONDS: Final = 5.0
@@ -64,7 +64,7 @@ _decode_offset = msgspec.msgpack.Decoder(int).decode
 
 
 class HttpPeers:
-    """Implements `croncord.ports.Peers`. Made on the event loop."""
+    """Implements `croncord.protocol.ports.Peers`. Made on the event loop."""
 
     def __init__(
         self,

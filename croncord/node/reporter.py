@@ -13,10 +13,10 @@ import msgspec
 from croncord.clock import Clock
 from croncord.errors import CronCordError
 from croncord.node.node_reports import NodeReports
-from croncord.ports import Peers
-from croncord.reasons import os_error_text
+from croncord.protocol.ports import Peers
+from croncord.protocol.vitals import Vitals
 from croncord.state.port import Replica, ReplicaStatus
-from croncord.vitals import Vitals
+from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from croncord.clock import Clock
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
 from croncord.node.sealed_outputs import sealed_messages
-from croncord.ports import LogKey, ProcessEnd, Vault
+from croncord.protocol.ports import LogKey, ProcessEnd, Vault
 from croncord.state.commands import COMMAND_BYTES_MAX, FinishRuns, RunResult
 from croncord.state.port import AgreedState
 

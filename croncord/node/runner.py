@@ -26,8 +26,8 @@ from croncord.node.orphaned_attempt import plain_result
 from croncord.node.pace import Pace
 from croncord.node.rundir import StartRefused
 from croncord.node.supervision import Supervision, process_end
-from croncord.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
-from croncord.run_files import StoredFiles
+from croncord.protocol.artifacts import StoredFiles
+from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
 
 log = logging.getLogger(__name__)
 

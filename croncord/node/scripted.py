@@ -14,8 +14,15 @@ import msgspec
 from croncord.clock import Clock
 from croncord.domain.run import LogInfo, Run
 from croncord.errors import Conflict, NotFound
-from croncord.frames import END, STDOUT, encode_frame
-from croncord.ports import LaunchRequest, LogKey, Outcome, ProcessEnd, ScriptOutputs, UpstreamFiles
+from croncord.protocol.log_frames import END, STDOUT, encode_frame
+from croncord.protocol.ports import (
+    LaunchRequest,
+    LogKey,
+    Outcome,
+    ProcessEnd,
+    ScriptOutputs,
+    UpstreamFiles,
+)
 
 
 class Play(msgspec.Struct, frozen=True, kw_only=True):

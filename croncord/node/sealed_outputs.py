@@ -12,7 +12,7 @@ import msgspec
 from croncord.domain.run import Messages, Run
 from croncord.errors import StoreError
 from croncord.node.output_record import MASKED
-from croncord.ports import ProcessEnd, Vault
+from croncord.protocol.ports import ProcessEnd, Vault
 from croncord.state.inheritance import may_receive_secrets
 from croncord.state.state import ClusterState
 

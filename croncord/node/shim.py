@@ -3,7 +3,7 @@
 The shim holds the script's pipes, its time limit and its exit status, writes frames to the spool
 and the result at the end. It needs nobody: daemon and zygote may die, be upgraded, come back.
 
-Imported by the zygote: standard library and `croncord.frames` only. No threads.
+Imported by the zygote: standard library and `croncord.protocol.log_frames` only. No threads.
 """
 
 # Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.

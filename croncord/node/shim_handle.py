@@ -13,7 +13,7 @@ from typing import Any, Final
 from croncord.node import orphaned_attempt, rundir
 from croncord.node.kill import Process, boot_id, look, send
 from croncord.node.shimlink import ShimLink, connect
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from croncord.frames import (
+from croncord.node import rundir
+from croncord.protocol.log_frames import (
     END,
     HEADER_BYTES,
     STDERR,
@@ -15,7 +16,6 @@ from croncord.frames import (
     decode_frames,
     encode_frame,
 )
-from croncord.node import rundir
 
 READ_BYTES: Final = 256 * 1024
 

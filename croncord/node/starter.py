@@ -20,7 +20,7 @@ from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.inputs import Inputs, InputSource, NotStarted, attempt_environment
 from croncord.node.pace import Pace
 from croncord.node.result_queue import unstarted
-from croncord.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import RunResult
 from croncord.state.port import AgreedState
 

@@ -19,15 +19,15 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from croncord.domain.run import LogInfo, Messages, milliseconds
+from croncord.domain.runs.annotations import MessageReader
 from croncord.errors import CronCordError, Forbidden
-from croncord.frames import Frame, shown
-from croncord.messages import MessageReader
 from croncord.node import orphaned_attempt, rundir
 from croncord.node.left_files import keep_files
 from croncord.node.output_record import INCOMPLETE, MASKED, unmasked_output
 from croncord.node.shim_handle import ShimHandle
 from croncord.node.spool import Spool
-from croncord.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
+from croncord.protocol.log_frames import Frame, shown
+from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
 
 LINES: Final = 10
 CHARACTERS: Final = 2000

@@ -1,6 +1,6 @@
 """The last bytes of an output of unknown length, kept in two files that take turns.
 
-Imported by the shim: standard library and `croncord.frames` only.
+Imported by the shim: standard library and `croncord.protocol.log_frames` only.
 """
 
 # Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
-from croncord.frames import HEADER_BYTES, Frame, decode_frames, encode_frame
+from croncord.protocol.log_frames import HEADER_BYTES, Frame, decode_frames, encode_frame
 
 _PIECE_BYTES: Final = 256 * 1024
 

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from croncord.domain.run import Run
-from croncord.ports import LogKey, ScriptOutputs, UpstreamFiles
-from croncord.run_files import Listing, StoredFiles, name_of_directory
+from croncord.protocol.artifacts import Listing, StoredFiles, name_of_directory
+from croncord.protocol.ports import LogKey, ScriptOutputs, UpstreamFiles
 
 _NAMED_MAX = 3
 

@@ -9,7 +9,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec
 from croncord.domain.run import Run
 from croncord.node.sealed_outputs import TrueOutputs, true_outputs
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 
 _NAMED_MAX: Final = 3

@@ -26,7 +26,7 @@ _NONCE_BYTES: Final = 12
 
 
 class SecretVault:
-    """Implements `croncord.ports.Vault`."""
+    """Implements `croncord.protocol.ports.Vault`."""
 
     def __init__(self, cluster_secret: bytes, *, accepted: Sequence[bytes] = ()) -> None:
         """Seal with the cluster secret; open also what was sealed with an accepted one."""

@@ -12,7 +12,7 @@ from croncord.domain.health import HealthCheck
 from croncord.node.cgroup_root import CgroupRoot
 from croncord.node.order import find_account
 from croncord.node.pressure import Room, pressure
-from croncord.vitals import Vitals
+from croncord.protocol.vitals import Vitals
 
 log = logging.getLogger(__name__)
 

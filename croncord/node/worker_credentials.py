@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from croncord.worker_messages import (
+from croncord.protocol.worker import (
     KEY_BYTES,
     Attach,
     KeyClaim,

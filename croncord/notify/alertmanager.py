@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain.notification import Channel, Delivery, Notice
 from croncord.domain.notification_text import circumstances, headline, link_to, output
 from croncord.domain.notify_rules import channels_of
@@ -26,7 +27,6 @@ from croncord.notify.active_alerts import (
 )
 from croncord.notify.chats import Address
 from croncord.notify.webhook import DeliveryError, Receipt, post_json
-from croncord.pacing import paced
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from tempfile import TemporaryFile
 from typing import Any, Final
 
+from croncord.net.proxies import PROXY_VARIABLES, without_passwords
 from croncord.notify.webhook import DeliveryError
-from croncord.proxies import PROXY_VARIABLES, without_passwords
 from croncord.tls.trust import CA_VARIABLES
 
 TIMEOUT_SECONDS: Final = 30.0

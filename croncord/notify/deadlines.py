@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 from typing import Final, NamedTuple
 
-from croncord.calendars import closed_by
+from croncord.domain.calendars import closed_by
 from croncord.domain.deadline import deadline
 from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job

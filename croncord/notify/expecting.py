@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.calendars import closed_by
+from croncord.domain.calendars import closed_by
 from croncord.domain.model import Calendar, Job
 from croncord.domain.ticks import first_tick, pace, ticks_after
 from croncord.state.state import ClusterState

@@ -9,14 +9,14 @@ from typing import Final
 
 import idna
 
-from croncord.ansi import readable
 from croncord.domain.notification import Delivery, Smtp
 from croncord.domain.notification_text import headline, link_to, text
 from croncord.domain.notify_rules import UNCONFIRMED_MAX
+from croncord.net.http_client import mail_address_error
 from croncord.notify.mail_oauth import AccessTokens
 from croncord.notify.smtp import Rejection, Session, SmtpError
 from croncord.notify.webhook import DeliveryError, Receipt
-from croncord.outgoing import mail_address_error
+from croncord.text.ansi import readable
 
 FIRST_GREETING_SECONDS: Final = 12.0
 """Short enough for a channel test to report a port that never greets. Retries wait longer."""

@@ -8,8 +8,8 @@ from urllib.parse import urlencode, urlsplit
 import aiohttp
 import msgspec
 
-from croncord import outgoing
 from croncord.domain.notification import SmtpOAuth
+from croncord.net import http_client
 from croncord.notify.webhook import TIMEOUT_SECONDS, DeliveryError
 
 _RENEWAL_MARGIN_SECONDS: Final = 120
@@ -56,7 +56,7 @@ async def _request(oauth: SmtpOAuth, client_secret: str) -> _Response:
         "scope": oauth.scope,
     }
     try:
-        status, response = await outgoing.call(
+        status, response = await http_client.call(
             "POST",
             oauth.token_url,
             _read,
@@ -64,7 +64,7 @@ async def _request(oauth: SmtpOAuth, client_secret: str) -> _Response:
             data=urlencode(form).encode(),
             headers={"Content-Type": "application/x-www-form-urlencoded"},
         )
-    except outgoing.CallError as error:
+    except http_client.CallError as error:
         raise DeliveryError(f"cannot get an OAuth token: {error}", reached=False) from None
     if status == 200 and response.access_token:
         return response

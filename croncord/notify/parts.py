@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
 from croncord.clock import Clock
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.domain.notification import Channel, Delivery
 from croncord.notify.alertmanager import Alertmanagers
 from croncord.notify.heartbeat import Heartbeat
@@ -14,7 +14,7 @@ from croncord.notify.report import WeeklyReport
 from croncord.notify.sinks import Senders
 from croncord.notify.unusual import UnusualRuns
 from croncord.notify.webhook import Receipt
-from croncord.ports import Ledger, Vault
+from croncord.protocol.ports import Ledger, Vault
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 

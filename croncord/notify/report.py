@@ -17,7 +17,7 @@ from croncord.domain.notification import WEEKDAYS, ReportPlan
 from croncord.domain.run import Run
 from croncord.domain.run_history import span
 from croncord.errors import CronCordError
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
 from croncord.schedule.zones import zone_info
 from croncord.state.failing_jobs import failure_of
 from croncord.state.notify_commands import SendReport

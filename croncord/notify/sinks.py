@@ -6,6 +6,7 @@ from types import MappingProxyType
 from typing import Final
 from urllib.parse import urlsplit
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.channel_kinds import KINDS
 from croncord.domain.notification import (
     CHANNEL_SEAL,
@@ -24,8 +25,7 @@ from croncord.notify.chats import Address, Told
 from croncord.notify.command import run_command
 from croncord.notify.mail import Mailer, compose
 from croncord.notify.webhook import DeliveryError, Receipt
-from croncord.ports import Vault
-from croncord.security_policy import SecurityPolicy
+from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 
 SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Told], Awaitable[Receipt]]]] = (

@@ -13,8 +13,8 @@ import aiosmtplib
 from aiosmtplib import SMTPStatus
 
 from croncord.domain.notification import DEFAULT_SMTP_PORTS, Smtp
-from croncord.outgoing import tls_context, tls_error_text
-from croncord.reasons import os_error_text
+from croncord.net.http_client import tls_context, tls_error_text
+from croncord.text.os_errors import os_error_text
 
 T = TypeVar("T")
 

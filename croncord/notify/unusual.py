@@ -15,7 +15,7 @@ from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import Run
 from croncord.domain.unusual import ENOUGH, HISTORY, SECONDS, alike, find, seconds_of
 from croncord.errors import CronCordError
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
 from croncord.state.commands import AnyCommand
 from croncord.state.notify_commands import RaiseAlarms, UnusualRun
 from croncord.state.port import Replica

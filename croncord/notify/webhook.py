@@ -1,4 +1,4 @@
-"""Posting JSON to an address, and calling one; `croncord.outgoing` says by which rules."""
+"""Posting JSON to an address, and calling one; `croncord.net.http_client` says by which rules."""
 
 import json
 import math
@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from croncord import outgoing
+from croncord.net import http_client
 
 
 class DeliveryError(Exception):
@@ -104,7 +104,7 @@ async def _request(
     secrets: tuple[str, ...],
 ) -> Receipt:
     try:
-        status, (said, told) = await outgoing.call(
+        status, (said, told) = await http_client.call(
             method,
             url,
             _beginning,
@@ -112,14 +112,14 @@ async def _request(
             data=data,
             headers=headers,
         )
-    except outgoing.CallError as error:
+    except http_client.CallError as error:
         raise DeliveryError(str(error), reached=False) from None
     answer = Answer(status, said.decode(errors="replace"), told)
     if 200 <= status < 300 and (receipt := taken(answer)) is not None:
         return Receipt(f"{status} {_shown(receipt, secrets)}".strip())
     words = _words(answer, secrets)
     host = urlsplit(url).hostname or "the host"
-    route = outgoing.proxy_note(url)
+    route = http_client.proxy_note(url)
     is_busy = status >= 500 or status == 429
     raise DeliveryError(
         f"{host} responded with HTTP {status}" + (f": {words}" if words else "") + route,

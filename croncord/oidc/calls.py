@@ -7,9 +7,9 @@ from urllib.parse import urlencode, urlsplit
 import aiohttp
 import msgspec
 
-from croncord.addresses import is_private_way
 from croncord.domain.identity_provider import ProviderFailed
-from croncord.outgoing import CallError, call, read_body
+from croncord.net.addresses import is_private_way
+from croncord.net.http_client import CallError, call, read_body
 
 ANSWER_SECONDS: Final = 10.0
 ANSWER_BYTES_MAX: Final = 1024 * 1024

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.domain.credentials import Account
 from croncord.domain.group_roles import reach_of
 from croncord.domain.identity_provider import Person

@@ -9,7 +9,7 @@ import msgspec
 from yarl import URL
 
 from croncord.clock import Clock
-from croncord.config import Settings, read_secret
+from croncord.config.settings import Settings, read_secret
 from croncord.domain.identity_provider import AuthRequest, Person, ProviderFailed
 from croncord.oidc.calls import ask, require_private
 from croncord.oidc.claims import is_complete, person_from

@@ -32,7 +32,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from croncord.errors import ConfigError, Malformed, Unauthenticated
-from croncord.join_messages import (
+from croncord.protocol.join import (
     JoinAnswer,
     JoinRequest,
     NewInvitation,
@@ -76,7 +76,7 @@ _decode_answer = msgspec.msgpack.Decoder(JoinAnswer).decode
 
 
 class Invitations:
-    """The cluster's side (`croncord.join_messages.Invitations`)."""
+    """The cluster's side (`croncord.protocol.join.Invitations`)."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret

@@ -26,10 +26,10 @@ import msgspec
 
 from croncord.domain.level import LEVEL
 from croncord.errors import StoreError
-from croncord.lmdb_env import Environment, LmdbError, MapFull, is_damage, is_full, next_step
 from croncord.raft.entrylog import Entry, EntryLog
 from croncord.raft.patience import DiskPatience
 from croncord.raft.tail import GENERATION_BYTES, DamagedTail, Tail
+from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, is_full, next_step
 
 MAP_BYTES: Final = 16 * 1024**3
 """Upper bound of the journal's size; the file is sparse and grows as needed."""

@@ -16,8 +16,8 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
-from croncord.reserve import NODE_BYTES, free_bytes
 from croncord.state.packed_table import Stored
+from croncord.storage.disk_reserve import NODE_BYTES, free_bytes
 
 FREE_BYTES_MIN: Final = 8 * NODE_BYTES
 """The last space on a disk is left to the journal and the emergency reserve."""

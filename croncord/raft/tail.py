@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from croncord.reserve import overwrite_in_place
+from croncord.storage.disk_reserve import overwrite_in_place
 
 TAIL_BYTES: Final = 4 * 1024 * 1024
 _SECTOR: Final = 512

@@ -23,7 +23,7 @@ from croncord.schedule.kinds import (
 )
 from croncord.schedule.rules import clock_rule
 from croncord.schedule.zones import Zone, zone
-from croncord.typed_text import plain_signs, short_span
+from croncord.text.parsing import plain_signs, short_span
 
 MAX_LENGTH = 256
 MAX_PERIOD_SECONDS = 40 * 365 * 86400

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from croncord.cluster_clock import ClusterClock
+from croncord.clock.cluster import ClusterClock
 from croncord.domain.level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports

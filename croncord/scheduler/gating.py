@@ -5,7 +5,7 @@ Calendars need time zone data, which can differ between nodes, so the leader eva
 
 from datetime import datetime
 
-from croncord.calendars import closed_by
+from croncord.domain.calendars import closed_by
 from croncord.domain.gates import Gates, outside_dates, stopping_pause
 from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job

@@ -5,8 +5,8 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.vitals import RunningScripts
 
 
 class PlannerTimeouts(msgspec.Struct, frozen=True, kw_only=True):

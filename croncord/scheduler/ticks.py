@@ -11,7 +11,7 @@ from itertools import chain, islice, takewhile
 
 import msgspec
 
-from croncord.calendars import closed_by
+from croncord.domain.calendars import closed_by
 from croncord.domain.deferral import Skip, is_scheduled
 from croncord.domain.gates import GATES, Source, gates_of
 from croncord.domain.lifecycle import Reason, RunState, Trigger

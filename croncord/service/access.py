@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import Link, Role, Token, User
 from croncord.domain.fields import read_fields
 from croncord.domain.identity_provider import Person
@@ -19,7 +20,6 @@ from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
-from croncord.security_policy import SecurityPolicy
 from croncord.service.audit_events import AuditEvents
 from croncord.service.caller import Caller
 from croncord.service.password_attempts import PasswordAttempts

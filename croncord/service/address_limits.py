@@ -4,9 +4,9 @@ import logging
 import math
 from typing import Final
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import AddressPurpose, JobAddress
 from croncord.errors import CronCordError
-from croncord.security_policy import SecurityPolicy
 from croncord.service.state_client import StateClient
 from croncord.service.throttle import Throttled, TokenBuckets
 from croncord.state.access_commands import RecordThrottling

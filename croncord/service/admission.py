@@ -7,7 +7,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord import __version__
-from croncord.addresses import is_loopback, is_wildcard, split_address
 from croncord.domain.model import Node, NodeRole
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import milliseconds
@@ -20,13 +19,14 @@ from croncord.errors import (
     Invalid,
     Unauthenticated,
 )
-from croncord.join_messages import Invitations, JoinAnswer, JoinRequest, OpenedRequest
+from croncord.net.addresses import is_loopback, is_wildcard, split_address
+from croncord.protocol.join import Invitations, JoinAnswer, JoinRequest, OpenedRequest
+from croncord.protocol.worker import OwnKey
 from croncord.service.state_client import StateClient
 from croncord.service.worker_keys import WorkerKeys
 from croncord.state.commands import AdmitNode, DrainNode
 from croncord.state.worker_orders import members_of
 from croncord.state.workers_apply import identity_of
-from croncord.worker_messages import OwnKey
 
 REQUEST_WINDOW_SECONDS: Final = 300
 """How far off the clock of a machine that joins by the cluster secret may be."""

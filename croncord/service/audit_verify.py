@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Sequence
 
 import msgspec
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.audit_check import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
-from croncord.pacing import checkpoint
-from croncord.ports import AuditTrail, Peers
+from croncord.protocol.ports import AuditTrail, Peers
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker

@@ -22,7 +22,7 @@ from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiec
 from croncord.domain.model import Value
 from croncord.domain.run import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
-from croncord.ports import AuditTrail, Ledger, LogKey, Peers, RunFilter, RunLogs
+from croncord.protocol.ports import AuditTrail, Ledger, LogKey, Peers, RunFilter, RunLogs
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.state.image import encode_image

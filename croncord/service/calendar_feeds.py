@@ -11,13 +11,13 @@ from typing import Final
 
 import aiohttp
 
-from croncord.addresses import is_private_way
 from croncord.calendar_files import BYTES_MAX
 from croncord.domain.model import Calendar, CalendarSource, Period
 from croncord.domain.notification import CALENDAR_SEAL
 from croncord.errors import CronCordError, FieldError, Invalid, NotReady, StoreError
-from croncord.outgoing import CallError, call, read_body, shown_url, wrong_url
-from croncord.ports import Vault
+from croncord.net.addresses import is_private_way
+from croncord.net.http_client import CallError, call, read_body, shown_url, wrong_url
+from croncord.protocol.ports import Vault
 from croncord.service.calendar_reader import CalendarReader
 from croncord.service.state_client import StateClient
 from croncord.state.calendars_apply import READ_AGAIN

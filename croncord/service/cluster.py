@@ -14,8 +14,9 @@ from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
 from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
 from croncord.domain.ticks import undecided_ticks
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
-from croncord.peer_status import PeerAnswer, PeerStatus
-from croncord.ports import Peers
+from croncord.protocol.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.ports import Peers
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.job_troubles import JobTroubles, TroubledJob
 from croncord.service.level import LevelView, level_view
@@ -28,7 +29,6 @@ from croncord.service.views import Json, Rows, Time, View, iso
 from croncord.state.commands import DrainNode, PauseCluster, SetLabelLimits, SetLogLevel
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 LATE_SECONDS = 30
 """From then on a tick that is not decided is a misfire, as the planner's own limit says."""

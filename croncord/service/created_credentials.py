@@ -2,9 +2,9 @@
 
 from collections import defaultdict
 
+from croncord.clock.pacing import paced
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import AddressPurpose, Token
-from croncord.pacing import paced
-from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.job_addresses import JobAddressService
 from croncord.service.state_client import StateClient

@@ -6,7 +6,7 @@ from functools import partial
 from croncord.domain.fields import read_fields
 from croncord.domain.model import Freeze, FreezeOrder
 from croncord.errors import Conflict, NotFound, Unreachable
-from croncord.ports import Peers
+from croncord.protocol.ports import Peers
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json

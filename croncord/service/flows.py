@@ -5,6 +5,7 @@ from datetime import datetime
 from statistics import median
 from typing import Final
 
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
 from croncord.domain.outcome import (
@@ -20,8 +21,8 @@ from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import NotFound
-from croncord.pacing import checkpoint, paced
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import job_in_reach, run_in_reach, text_in_reach
 from croncord.service.lookup import job_ids_in_reach, sees_job_id
@@ -30,7 +31,6 @@ from croncord.service.runs import RunService
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, RunView, Time, View, run_json
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 ROWS_MAX: Final = 1000
 """The view of a workflow run lists so many of its newest runs. Its outcome counts all."""

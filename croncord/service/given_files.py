@@ -16,8 +16,8 @@ from croncord.domain.model import JobSpec
 from croncord.domain.policy import choose_replicas
 from croncord.domain.run import GivenFiles, Run, RunFiles
 from croncord.errors import Conflict, CronCordError, OutcomeUnknown, StoreError, TooLarge
-from croncord.ports import LogKey, RunLogs
-from croncord.run_files import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
+from croncord.protocol.artifacts import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
+from croncord.protocol.ports import LogKey, RunLogs
 from croncord.service.idempotency import note_content
 from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker

@@ -10,7 +10,7 @@ from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Dependency, Job, JobSpec, join_names
 from croncord.domain.run import Run
 from croncord.errors import Conflict, FieldError, Invalid
-from croncord.ports import Ledger
+from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.dependency_rights import suspended_by_deletion
 from croncord.service.lookup import sees, sees_job_id

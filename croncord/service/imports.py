@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec.structs import replace
 
+from croncord.clock.pacing import paced
 from croncord.crontab import CRONS, Entry, cron_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Label, Origin, Value
@@ -29,7 +30,6 @@ from croncord.importing.job_texts import TextKind, jobs_in, kind_of, parse
 from croncord.importing.pam_settings import NOT_CONSIDERED
 from croncord.importing.plan import Difference, plan
 from croncord.importing.unmatched_targets import unmatched_warning
-from croncord.pacing import paced
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service.caller import Caller
@@ -41,7 +41,7 @@ from croncord.service.placing import eligible_nodes, placement
 from croncord.service.slots import Slots
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
-from croncord.text_files import plain_lines
+from croncord.text.files import plain_lines
 
 JOBS_MAX: Final = 500
 """At most so many jobs, or lines of a crontab, at once; machines have some dozens."""

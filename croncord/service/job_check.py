@@ -3,11 +3,12 @@
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
+from croncord.clock.pacing import paced
 from croncord.domain.model import Job, JobSpec, Value
 from croncord.domain.parameters import preset_values
 from croncord.domain.preview import iso_utc
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
-from croncord.pacing import paced
+from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.approval_guards import AdminsOnly
@@ -27,7 +28,6 @@ from croncord.service.views import Json, View
 from croncord.state.jobs_apply import TIMING_FIELDS
 from croncord.state.level_apply import NeedsUpgrade
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 SHOWN_TIMES = 10
 _REFUSALS = (Invalid, Forbidden, Conflict, NotFound)

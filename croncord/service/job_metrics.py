@@ -5,14 +5,14 @@ from datetime import datetime
 from itertools import islice
 from typing import Final, NamedTuple
 
+from croncord.clock.pacing import paced
 from croncord.domain.job_result import RunEntry
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
 from croncord.domain.outcome import event_order
 from croncord.domain.run import Run
 from croncord.metrics import Family, gauge, gauges
-from croncord.pacing import paced
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach
 from croncord.state.state import ClusterState

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterable
 
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.model import JobSpec
-from croncord.pacing import checkpoint, paced
 from croncord.service.caller import Caller
 from croncord.service.lookup import seen_jobs
 from croncord.state.state import ClusterState

@@ -5,7 +5,8 @@ from datetime import datetime
 from itertools import islice
 from statistics import median
 
-from croncord.calendars import closed_by
+from croncord.clock.pacing import paced
+from croncord.domain.calendars import closed_by
 from croncord.domain.code_variables import accepts_code
 from croncord.domain.dependency_order import upstream_first
 from croncord.domain.lifecycle import RunState
@@ -13,14 +14,13 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.run_history import span
 from croncord.domain.ticks import pace, ticks_after
 from croncord.domain.written_fields import misplaced_field_warnings
-from croncord.pacing import paced
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.lookup import may_use_secret, sees
 from croncord.service.pending_reason import without_cpu_limits
 from croncord.service.placing import eligible_nodes, excluded_nodes
 from croncord.state.jobs_apply import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 _LOOKED_AT = 10_000
 """So many scheduled times are searched for those that the calendars allow."""

@@ -8,6 +8,8 @@ from functools import partial
 from itertools import accumulate
 from typing import Any
 
+from croncord.clock.pacing import checkpoint, paced
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import Token
 from croncord.domain.eligibility import exclusions, may_run
 from croncord.domain.fields import utc_milliseconds
@@ -22,10 +24,9 @@ from croncord.domain.validation import (
 )
 from croncord.domain.written_fields import expand_short_forms
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
-from croncord.pacing import checkpoint, paced
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import NodeReport
 from croncord.schedule.instants import instant_in
-from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.edits import version_rows
 from croncord.service.filters import Values, values_of
@@ -59,7 +60,6 @@ from croncord.state.accounts import find_account
 from croncord.state.commands import PauseJob, TriggerRun
 from croncord.state.job_versions import VERSIONS_KEPT
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from croncord.addresses import is_loopback, split_address
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import (
     JoinToken,
@@ -25,7 +24,8 @@ from croncord.domain.model import (
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import name_errors
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.join_messages import Invitations, ca_fingerprint
+from croncord.net.addresses import is_loopback, split_address
+from croncord.protocol.join import Invitations, ca_fingerprint
 from croncord.service.admission import host_of, inviting
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Iterator
 
 from croncord import __version__
+from croncord.clock.pacing import checkpoint
 from croncord.domain.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
 from croncord.domain.health import Health
 from croncord.domain.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
-from croncord.pacing import checkpoint
-from croncord.ports import Ledger
+from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.cluster import ClusterService
 from croncord.service.job_metrics import JobMetrics

@@ -8,12 +8,12 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
 from croncord.domain.run import Run
 from croncord.domain.run_history import Step, actor, span, when
+from croncord.protocol.vitals import NodeReport
 from croncord.service.open_ticks import OpenTicks, asked_for
 from croncord.service.pending_reason import waits_for
 from croncord.service.placing import placement
 from croncord.service.views import Json, PlacementView, Time, View, iso
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 _RUNS_TOLD = 20
 

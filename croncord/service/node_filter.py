@@ -5,7 +5,7 @@ from typing import Final, Literal, NamedTuple
 
 from croncord.errors import FieldError, Invalid
 from croncord.service.node_views import NodeView
-from croncord.typed_text import pairs_in
+from croncord.text.parsing import pairs_in
 
 NodeState = Literal["up", "down", "draining", "joining"]
 CurrentRole = Literal["leader", "follower", "observer", "worker"]

@@ -6,14 +6,14 @@ from typing import Literal
 from croncord.domain.fields import write_fields
 from croncord.domain.model import RemovedNode
 from croncord.errors import NotFound
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.join_tokens import JoinTokenView, token_view
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, Time, View, iso
 from croncord.state.state import ClusterState
 from croncord.state.workers_apply import removal_record, worker_policy
-from croncord.vitals import NodeReport
 
 KnownClusterSecret = Literal["current", "previous", "never"]
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from croncord.domain.fields import write_fields
 from croncord.domain.model import Label, Value
 from croncord.errors import Conflict
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.cluster import ClusterService
 from croncord.service.join_tokens import Tags

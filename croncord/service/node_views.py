@@ -13,13 +13,13 @@ from croncord.domain.health import HealthCheck
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node
 from croncord.domain.preview import iso_utc
-from croncord.peer_status import PeerAnswer
+from croncord.protocol.peer_status import PeerAnswer
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View, iso
 from croncord.state.port import ReplicaStatus
 from croncord.state.worker_orders import is_worker
 from croncord.state.workers_apply import identity_of
-from croncord.vitals import NodeReport, Vitals
 
 SILENT_SECONDS = 5.0
 """Nodes report about once a second; the leader calls one down after as long."""

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import to_milliseconds
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.channel_kinds import KINDS, ChannelField
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.notification import (
@@ -28,10 +29,9 @@ from croncord.domain.notify_rules import channels_of, kinds_of
 from croncord.domain.run import milliseconds
 from croncord.domain.webhook_body import wrong_body
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
-from croncord.outgoing import mail_address_error, shown_url, wrong_url
-from croncord.ports import Vault
+from croncord.net.http_client import mail_address_error, shown_url, wrong_url
+from croncord.protocol.ports import Vault
 from croncord.schedule.zones import zone_info
-from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.filters import Values, values_of
 from croncord.service.job_references import job_names_by

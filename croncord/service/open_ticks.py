@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.calendars import DAYS_AHEAD, closed_by, closed_until
+from croncord.clock.pacing import checkpoint
+from croncord.domain.calendars import DAYS_AHEAD, closed_by, closed_until
 from croncord.domain.model import Calendar, Job
 from croncord.domain.ticks import undecided_ticks
-from croncord.pacing import checkpoint
 from croncord.state.state import ClusterState
 
 LOOKED_AT: Final = 500

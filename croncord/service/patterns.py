@@ -10,9 +10,9 @@ from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.parameters import not_a_pattern
 from croncord.domain.validation import check_consistency, read_job_fields
 from croncord.errors import FieldError, NotReady
-from croncord.pattern_process import run_tasks
 from croncord.service.caller import Caller
 from croncord.service.slots import Slots
+from croncord.text.regex_process import run_tasks
 
 PROCESSES_MAX: Final = 2
 _REMEMBERED_MAX: Final = 1000

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from datetime import datetime
 
-from croncord.calendars import closed_by
+from croncord.domain.calendars import closed_by
 from croncord.domain.eligibility import accepts, exclusions
 from croncord.domain.gates import pause_when_due
 from croncord.domain.lifecycle import Reason, RunState, Trigger
@@ -12,10 +12,10 @@ from croncord.domain.outcome import event_order
 from croncord.domain.policy import matches
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS, RULES, Step, approver, when
+from croncord.protocol.vitals import NodeReport
 from croncord.state.overlapping import active_in_backfill, overlapping_active_runs
 from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 
 def without_cpu_limits(node_reports: Sequence[NodeReport]) -> frozenset[str]:

@@ -7,13 +7,13 @@ from itertools import chain, count
 
 import msgspec
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import Grants, Role, Scope, Scopes, Token, User
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Label, Name, Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
-from croncord.security_policy import SecurityPolicy
 from croncord.service.caller import Caller
 from croncord.service.paging import page
 from croncord.service.passwords import hash_password

@@ -14,9 +14,9 @@ from croncord.domain.external_runs import MESSAGE_CHARACTERS_MAX
 from croncord.domain.policy import choose_replicas
 from croncord.domain.run import Run
 from croncord.errors import CronCordError, FieldError, Invalid
-from croncord.frames import STDOUT, encode_frame, encode_gap
-from croncord.ports import LogKey, RunLogs
-from croncord.run_files import FullFrames
+from croncord.protocol.artifacts import FullFrames
+from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
+from croncord.protocol.ports import LogKey, RunLogs
 from croncord.service.audit_events import PING_REPEAT_SECONDS, AuditEvents
 from croncord.service.job_addresses import JobAddressService
 from croncord.service.people import sha256

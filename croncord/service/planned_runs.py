@@ -5,11 +5,11 @@ from datetime import datetime, timedelta
 from itertools import islice, takewhile
 from typing import Final
 
-from croncord.calendars import closed_by
+from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.calendars import closed_by
 from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.ticks import ticks_after
-from croncord.pacing import checkpoint, paced
 from croncord.service.views import Json
 from croncord.state.state import ClusterState
 

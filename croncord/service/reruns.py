@@ -17,7 +17,7 @@ from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, Inherited, 
 from croncord.domain.run import run_id as id_of_run
 from croncord.domain.validation import environment_errors
 from croncord.errors import Conflict, Invalid, NotFound
-from croncord.ports import Ledger, Vault
+from croncord.protocol.ports import Ledger, Vault
 from croncord.service.caller import Caller
 from croncord.service.flows import run_record, workflow_runs
 from croncord.service.given_files import Files, GivenFilesService

@@ -3,10 +3,10 @@
 import logging
 from collections.abc import Iterable, Iterator
 
+from croncord.clock.pacing import paced
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.errors import CronCordError, NotReady, StoreError
-from croncord.pacing import paced
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import View

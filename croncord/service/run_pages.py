@@ -9,7 +9,7 @@ import msgspec
 
 from croncord.domain.lifecycle import OPEN_STATES
 from croncord.domain.run import Run
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
 from croncord.state.state import ClusterState

@@ -9,7 +9,7 @@ from croncord.domain.model import Job, JobSpec, Parameter
 from croncord.domain.parameters import as_text, read_value
 from croncord.domain.run import PARAMETER_SEAL, GivenFiles, Run
 from croncord.errors import CronCordError, StoreError
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.caller import Caller
 from croncord.service.given_files import Files, GivenFilesService, read_checksums

@@ -9,7 +9,7 @@ from croncord.domain.parameters import as_text, read_value
 from croncord.domain.run import PARAMETER_SEAL, GivenSecret
 from croncord.domain.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.patterns import PatternChecker
 

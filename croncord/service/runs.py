@@ -11,15 +11,16 @@ from typing import Literal
 
 import msgspec
 
+from croncord.clock.pacing import paced
 from croncord.domain.credentials import Scope
 from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.policy import confirmed, keepers
 from croncord.domain.run import Attempt, LogInfo, Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
-from croncord.pacing import paced
-from croncord.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
-from croncord.run_files import StoredFiles
+from croncord.protocol.artifacts import StoredFiles
+from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.given_files import stored_files
@@ -39,7 +40,6 @@ from croncord.service.views import Json, run_json
 from croncord.state.commands import FinishRuns, RequestKill, RunResult
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import members_of
-from croncord.vitals import NodeReport
 
 COPIES_SECONDS = 1.0
 KILL_GRACE_SECONDS_MAX = 3600

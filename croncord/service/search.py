@@ -10,11 +10,11 @@ from typing import Final, Literal
 
 import msgspec
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.policy import keepers
 from croncord.domain.run import Run
 from croncord.errors import CronCordError, FieldError, Invalid
-from croncord.pacing import checkpoint
-from croncord.ports import (
+from croncord.protocol.ports import (
     Ledger,
     LogKey,
     Peers,

@@ -6,14 +6,14 @@ from typing import Annotated, Any
 
 import msgspec
 
+from croncord.clock.pacing import paced
 from croncord.domain.credentials import Secret, Tags
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import Value
 from croncord.domain.preview import iso_utc
 from croncord.domain.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
-from croncord.pacing import paced
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller
 from croncord.service.job_references import job_names_by
 from croncord.service.lookup import may_use_secret

@@ -3,12 +3,13 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from croncord.clock import Clock
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.domain.identity_provider import IdentityProvider
-from croncord.join_messages import Invitations
-from croncord.peer_status import PeerAnswer
-from croncord.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
-from croncord.security_policy import SecurityPolicy
+from croncord.protocol.join import Invitations
+from croncord.protocol.peer_status import PeerAnswer
+from croncord.protocol.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
+from croncord.protocol.vitals import NodeReport
 from croncord.service.access import AccessService
 from croncord.service.admission import AdmissionService
 from croncord.service.approvals import ApprovalService
@@ -54,7 +55,6 @@ from croncord.service.trials import TrialService
 from croncord.service.why import WhyService
 from croncord.service.worker_keys import WorkerKeys
 from croncord.state.port import Replica
-from croncord.vitals import NodeReport
 
 
 class Services:

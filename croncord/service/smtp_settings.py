@@ -13,7 +13,7 @@ from croncord.domain.notification import (
     SmtpOAuth,
 )
 from croncord.errors import FieldError
-from croncord.outgoing import mail_address_error, wrong_url
+from croncord.net.http_client import mail_address_error, wrong_url
 from croncord.service.notify_views import SmtpBody, SmtpOAuthBody
 
 

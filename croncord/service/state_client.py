@@ -16,6 +16,7 @@ from typing import Any, Final, ParamSpec, TypeVar
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.clock.pacing import checkpoint
 from croncord.domain.audit import ADMIN_TOKEN_ACTOR
 from croncord.errors import (
     Conflict,
@@ -30,14 +31,13 @@ from croncord.errors import (
     NotReady,
     VersionChanged,
 )
-from croncord.pacing import checkpoint
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import NodeReport
 from croncord.service.idempotency import RepeatableRequest, key_reused, repeatable
 from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_command
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
 from croncord.state.state import ClusterState, Refusal
-from croncord.vitals import NodeReport
 
 _Given = ParamSpec("_Given")
 _Made = TypeVar("_Made")

@@ -13,6 +13,7 @@ from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
 from croncord.domain.run_history import REASONS
+from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
@@ -20,7 +21,6 @@ from croncord.service.state_client import StateClient
 from croncord.service.views import Time, View
 from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 AFTER: Final = timedelta(seconds=60)
 """A node that restarts is back before."""

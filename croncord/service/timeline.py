@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 
 from croncord.domain.credentials import Grant
 from croncord.domain.preview import iso_utc
-from croncord.ports import Ledger
+from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, seen_jobs
 from croncord.service.open_ticks import OpenTicks

@@ -7,11 +7,11 @@ from operator import itemgetter
 
 import msgspec
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import write_fields
 from croncord.domain.model import Job
 from croncord.domain.preview import iso_utc
 from croncord.domain.ticks import pace
-from croncord.pacing import checkpoint
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, sees
 from croncord.service.open_ticks import OpenTicks

@@ -12,7 +12,8 @@ from croncord.domain.run import Run
 from croncord.domain.run_history import RULES, Step, explain_run, step_json, when
 from croncord.domain.ticks import first_tick, job_schedule
 from croncord.errors import FieldError, Invalid
-from croncord.ports import Ledger, RunFilter
+from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import job_in_reach, run_in_reach, text_in_reach
@@ -21,7 +22,6 @@ from croncord.service.next_run import next_json, standing
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, iso, run_json
 from croncord.state.state import ClusterState
-from croncord.vitals import NodeReport
 
 _SPANS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _ROWS_MAX = 1000

@@ -9,7 +9,8 @@ from typing import Final
 
 from croncord.domain.workers import WorkerKey, seal_name
 from croncord.errors import CronCordError, NotReady, StoreError, Unauthenticated
-from croncord.ports import Vault
+from croncord.protocol.ports import Vault
+from croncord.protocol.worker import KEY_BYTES, KeyClaim, OwnKey, Revoked, revocation_of
 from croncord.service.state_client import error_of
 from croncord.state.commands import AnyCommand
 from croncord.state.port import Replica
@@ -20,7 +21,6 @@ from croncord.state.worker_commands import (
     ReportRetiredKey,
 )
 from croncord.state.workers_apply import identity_of, worker_policy
-from croncord.worker_messages import KEY_BYTES, KeyClaim, OwnKey, Revoked, revocation_of
 
 ROTATION_AGE: Final = timedelta(days=1)
 _BARRIER_SECONDS: Final = 1.0

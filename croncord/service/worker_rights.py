@@ -8,7 +8,8 @@ import msgspec
 from croncord.domain.lifecycle import RunState
 from croncord.domain.run import FILES_FROM
 from croncord.errors import Forbidden, Malformed
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import Vitals
 from croncord.service.worker_values import (
     bounded_node,
     bounded_result,
@@ -27,7 +28,6 @@ from croncord.state.commands import (
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import FindRun, upstream_ids
 from croncord.state.worker_orders import is_worker
-from croncord.vitals import Vitals
 
 RUNS_MAX: Final = 1000
 """Most runs in one command. An agent sends half as many."""

@@ -17,26 +17,9 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
 from croncord.domain.run import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
-from croncord.ports import LogChunk, LogKey, RunLogs, Vault
-from croncord.service.worker_keys import InvalidKey, WorkerKeys
-from croncord.service.worker_rights import may_read, may_write, own_command, own_vitals
-from croncord.service.worker_values import TEXT_CHARACTERS_MAX
-from croncord.state.commands import (
-    AnyCommand,
-    ClaimRuns,
-    FinishRuns,
-    PutNode,
-    ReportKill,
-    decode_command,
-)
-from croncord.state.port import Replica
-from croncord.state.state import ClusterState, Outcome
-from croncord.state.upstream_runs import FindRun
-from croncord.state.worker_commands import AcceptLabels, TakeIdentity
-from croncord.state.worker_orders import OrderBook, addresses_of, is_worker
-from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
-from croncord.vitals import Vitals
-from croncord.worker_messages import (
+from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import (
     KEY_BYTES,
     Answer,
     AppendOutput,
@@ -63,6 +46,23 @@ from croncord.worker_messages import (
     failure_of,
     masked,
 )
+from croncord.service.worker_keys import InvalidKey, WorkerKeys
+from croncord.service.worker_rights import may_read, may_write, own_command, own_vitals
+from croncord.service.worker_values import TEXT_CHARACTERS_MAX
+from croncord.state.commands import (
+    AnyCommand,
+    ClaimRuns,
+    FinishRuns,
+    PutNode,
+    ReportKill,
+    decode_command,
+)
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState, Outcome
+from croncord.state.upstream_runs import FindRun
+from croncord.state.worker_commands import AcceptLabels, TakeIdentity
+from croncord.state.worker_orders import OrderBook, addresses_of, is_worker
+from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
 
 RETRY_SECONDS: Final = 0.5
 TOGETHER_SECONDS: Final = 0.01

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, Node
 from croncord.domain.run import Run
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
+from croncord.protocol.worker import Orders
 from croncord.state.overlapping import running_beside
 from croncord.state.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import cause_chain, upstream_ids
-from croncord.worker_messages import Orders
 
 
 def is_worker(node: Node) -> bool:

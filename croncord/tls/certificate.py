@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from croncord.errors import ConfigError, StartBlocked
-from croncord.file_modes import check_private, chown_hint
+from croncord.storage.file_modes import check_private, chown_hint
 from croncord.tls.authority import (
     Authority,
     ends_at,

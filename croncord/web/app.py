@@ -4,8 +4,8 @@ from collections.abc import Collection, Iterable, Sequence
 
 from aiohttp import web
 
-from croncord.addresses import Network
-from croncord.pacing import ReadBudget
+from croncord.clock.pacing import ReadBudget
+from croncord.net.addresses import Network
 from croncord.service import Services
 from croncord.web.api.body import JSON_BYTES_MAX
 from croncord.web.api.metrics import REQUESTS, RequestTally

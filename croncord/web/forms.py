@@ -11,8 +11,8 @@ from aiohttp.http_exceptions import BadHttpMessage
 from multidict import MultiDict, MultiDictProxy
 
 from croncord.errors import Malformed, StoreError, TooLarge
-from croncord.reasons import os_error_text
 from croncord.service.given_files import BYTES_MAX, GivenFile, file_name
+from croncord.text.os_errors import os_error_text
 
 MULTIPART: Final = "multipart/form-data"
 FILES_BYTES_MAX: Final = 2 * 2**20

@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
-from croncord.reasons import cannot_listen
+from croncord.text.os_errors import cannot_listen
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.parts import SITE
 from croncord.web.tls_listener import BACKLOG, TlsDoor

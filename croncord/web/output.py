@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from croncord.errors import NotFound, Unreachable
-from croncord.ports import LogChunk, LogKey
+from croncord.protocol.ports import LogChunk, LogKey
 from croncord.service import Caller, Services
 from croncord.service.runs import open_log
 from croncord.service.views import Json

@@ -7,7 +7,7 @@ from typing import Final
 
 from aiohttp import web
 
-from croncord.addresses import Network
+from croncord.net.addresses import Network
 from croncord.service import Services
 
 

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from croncord.cluster_clock import ClusterClock
+from croncord.clock.cluster import ClusterClock
 from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
 from croncord.domain.run import milliseconds
@@ -25,16 +25,16 @@ from croncord.errors import (
     StoreError,
     Unauthenticated,
 )
-from croncord.peer_auth import PeerVerifier, body_digest
-from croncord.peer_status import PeerStatus
-from croncord.ports import AuditPages, LedgerPages, LogKey, RunLogs, SearchOrder
+from croncord.net.peer_auth import PeerVerifier, body_digest
+from croncord.protocol.peer_status import PeerStatus
+from croncord.protocol.ports import AuditPages, LedgerPages, LogKey, RunLogs, SearchOrder
+from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.protocol.worker import KEY_HEADER
+from croncord.protocol.worker import PATH as WORKER_PATH
 from croncord.tls.node_certificate import names_in
-from croncord.vitals import NodeReport, Vitals
 from croncord.web.api.body import read_bytes
 from croncord.web.parts import SERVICES, has_left
 from croncord.web.worker_door import WorkerDoor
-from croncord.worker_messages import KEY_HEADER
-from croncord.worker_messages import PATH as WORKER_PATH
 
 PATH: Final = "/internal/v1/join"
 JOIN_BYTES_MAX: Final = 16 * 1024

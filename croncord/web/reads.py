@@ -9,8 +9,8 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from croncord.clock.pacing import ReadBudget
 from croncord.errors import NotReady
-from croncord.pacing import ReadBudget
 from croncord.web import auth
 from croncord.web.parts import has_left, is_public, is_refresh
 

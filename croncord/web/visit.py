@@ -14,8 +14,8 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
-from croncord.addresses import Network
 from croncord.domain.public_address import DEFAULT_PORTS, PublicAddress, public_address
+from croncord.net.addresses import Network
 from croncord.web.parts import SERVICES, SITE
 
 _WHOLE_SITE: Final = re.compile(r"; Path=/(?=;|$)")

@@ -1,4 +1,4 @@
-"""The member's end of a worker's connection; see `croncord.worker_messages`.
+"""The member's end of a worker's connection; see `croncord.protocol.worker`.
 
 The worker's end is `croncord.node.member_link`.
 """
@@ -17,13 +17,8 @@ import msgspec
 from aiohttp import ClientPayloadError, web
 
 from croncord.errors import CronCordError, Forbidden, Malformed, Unauthenticated
-from croncord.peer_auth import NONCE, PeerVerifier
-from croncord.service.worker_keys import InvalidKey
-from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
-from croncord.state.commands import COMMAND_BYTES_MAX
-from croncord.web.auth import address_of
-from croncord.web.listen import lasting
-from croncord.worker_messages import (
+from croncord.net.peer_auth import NONCE, PeerVerifier
+from croncord.protocol.worker import (
     BODY_BYTES_MAX,
     CODE_BYTES,
     KEY_HEADER,
@@ -39,6 +34,11 @@ from croncord.worker_messages import (
     failure_of,
     length_of,
 )
+from croncord.service.worker_keys import InvalidKey
+from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.state.commands import COMMAND_BYTES_MAX
+from croncord.web.auth import address_of
+from croncord.web.listen import lasting
 
 SILENT_SECONDS: Final = 20.0
 """A worker says something every few seconds; after so long without a word it is gone."""

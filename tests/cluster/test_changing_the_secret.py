@@ -8,7 +8,7 @@ from script_probes import EverySecond
 from tls_fleet import croncord
 from wire_ends import End, turn_until
 
-from croncord.peer_auth import PeerSigner
+from croncord.net.peer_auth import PeerSigner
 
 pytestmark = pytest.mark.cluster
 

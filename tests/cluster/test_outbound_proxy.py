@@ -22,10 +22,10 @@ from outbound_proxy import BLOCKED_HOST, PASSWORD, USER, resolving, tinyproxy
 from tuned_nodes import STEADY, tuned
 from yarl import URL
 
-from croncord import outgoing
 from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.errors import OutcomeUnknown, Unreachable
+from croncord.net import http_client
 from croncord.notify.webhook import DeliveryError, post_json
 
 pytestmark = pytest.mark.cluster
@@ -98,7 +98,7 @@ async def sign_in(company, node):
         agreed = await browser.get(
             provider.with_path("/agreed", keep_query=True),
             allow_redirects=False,
-            ssl=outgoing.tls_context(),
+            ssl=http_client.tls_context(),
             server_hostname=SERVICES,
         )
         async with browser.get(agreed.headers["Location"]) as page:

@@ -13,7 +13,7 @@ from tuned_nodes import tuned
 from croncord.logs.days import BLOCKS
 from croncord.logs.keys import BLOCK_KEY_BYTES
 from croncord.logs.log_store import LogStore
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 pytestmark = pytest.mark.cluster
 

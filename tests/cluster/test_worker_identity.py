@@ -24,12 +24,12 @@ from tls_fleet import TlsFleet, arguments_of, init_tls
 from tuned_nodes import STEADY, tuned
 
 from croncord.errors import NodeRemoved
-from croncord.join_messages import JoinRequest
-from croncord.peer_auth import PeerSigner
+from croncord.net.peer_auth import PeerSigner
+from croncord.protocol.join import JoinRequest
+from croncord.protocol.worker import KEY_HEADER, OwnKey
 from croncord.raft.invitation import JoinCall
 from croncord.web.parts import PUBLIC_PATHS, SECRET_PREFIXES
 from croncord.web.peer_routes import join_route, peer_routes
-from croncord.worker_messages import KEY_HEADER, OwnKey
 
 pytestmark = pytest.mark.cluster
 

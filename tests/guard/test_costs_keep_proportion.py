@@ -22,7 +22,7 @@ from stage import footprint
 
 from croncord.domain.model import JobSpec, Node, Target
 from croncord.logs.ledger import RunLedger
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.service.job_order import follow
 from croncord.service.paging import page_in_order
 from croncord.state.apply import apply

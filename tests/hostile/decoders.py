@@ -27,16 +27,15 @@ else:  # a test that only needs the targets
 with _instrumented:
     import msgspec
 
-    from croncord.ansi import line_html
     from croncord.calendar_files import Request
     from croncord.crontab.reader import read_crontab
+    from croncord.domain.runs.annotations import MessageReader
     from croncord.domain.validation import read_job
     from croncord.errors import CronCordError
-    from croncord.frames import decode_frames, encode_frame, gap_bytes
     from croncord.importing.job_texts import parse
     from croncord.logs.blocks import BlockHeader, decode_block, decode_header, encode_block
-    from croncord.messages import MessageReader
-    from croncord.peer_auth import PeerVerifier
+    from croncord.net.peer_auth import PeerVerifier
+    from croncord.protocol.log_frames import decode_frames, encode_frame, gap_bytes
     from croncord.raft.wire import handshake, messages
     from croncord.schedule import as_typed, instant_in, next_times
     from croncord.schedule.check import check_schedule
@@ -50,8 +49,9 @@ with _instrumented:
     from croncord.state.image import decode_image
     from croncord.state.snapshot import decode_state, encode_state
     from croncord.state.state import ClusterState
-    from croncord.text_files import decode_text
-    from croncord.typed_text import pair_in, pairs_in, seconds_in, words_in
+    from croncord.text.ansi import line_html
+    from croncord.text.files import decode_text
+    from croncord.text.parsing import pair_in, pairs_in, seconds_in, words_in
     from croncord.web.query import parse_search
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)

@@ -14,7 +14,7 @@ from fleet import Fleet, FleetNode, wait_for
 from hostile_markup import FIELDS, NODE_LABEL, NODE_NAME, RUN_ENVIRONMENT, SCRIPT, mark
 from waiting import HANG_SECONDS
 
-from croncord.peer_auth import PeerSigner
+from croncord.net.peer_auth import PeerSigner
 
 SECRET = b"a secret for tests only, 32 chars"
 PASSWORD = "a password for tests"

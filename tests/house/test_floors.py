@@ -34,7 +34,7 @@ FLOORS = {
 
 LIBRARIES = {
     "pysyncobj": ("croncord.raft",),
-    "lmdb": ("croncord.lmdb_env",),
+    "lmdb": ("croncord.storage.lmdb_env",),
     "psutil": ("croncord.node",),
     "croniter": ("croncord.schedule",),
     "dateutil": ("croncord.domain.ical",),
@@ -119,16 +119,19 @@ PURE = [name for name in MODULES if floor(name) in (GROUND, AGREEMENT)]
 IMPURE = {"os", "time", "random", "secrets", "uuid", "socket", "subprocess", "asyncio", "threading"}
 ALLOWED = {
     "croncord.clock": {"time", "asyncio"},
-    "croncord.pacing": {"asyncio"},  # yields to the event loop
-    "croncord.addresses": {"socket"},
-    "croncord.config": {"os", "socket"},
-    "croncord.lmdb_env": {"os", "threading"},  # opens files, for consensus and outputs alike
-    "croncord.reserve": {"os"},  # how much room a disk has
-    "croncord.pattern_process": {"asyncio"},  # starts the worker, for services and nodes alike
-    "croncord.pattern_worker": {"os"},
-    "croncord.outgoing": {"os"},  # the words for error numbers of the system
-    "croncord.reasons": {"os"},  # the words for its error numbers
-    "croncord.file_modes": {"os"},  # the user and groups of this process
+    "croncord.clock.pacing": {"asyncio"},  # yields to the event loop
+    "croncord.net.addresses": {"socket"},
+    "croncord.config.settings": {"os", "socket"},
+    "croncord.storage.lmdb_env": {
+        "os",
+        "threading",
+    },  # opens files, for consensus and outputs alike
+    "croncord.storage.disk_reserve": {"os"},  # how much room a disk has
+    "croncord.text.regex_process": {"asyncio"},  # starts the worker, for services and nodes alike
+    "croncord.text.regex_worker": {"os"},
+    "croncord.net.http_client": {"os"},  # the words for error numbers of the system
+    "croncord.text.os_errors": {"os"},  # the words for its error numbers
+    "croncord.storage.file_modes": {"os"},  # the user and groups of this process
 }
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from croncord.cli.jobfile import read_jobs
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.domain.model import JobSpec
-from croncord.proxies import PROXY_VARIABLES
+from croncord.net.proxies import PROXY_VARIABLES
 from croncord.tls.trust import CA_VARIABLES
 
 ROOT = Path(__file__).parents[2]

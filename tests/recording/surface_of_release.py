@@ -20,7 +20,7 @@ import msgspec
 import croncord
 from croncord import __main__, errors
 from croncord.cli.main import noun_parser, root_parser
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.domain.job_schema import file_schema
 from croncord.domain.notification import Notice
 from croncord.domain.notification_text import payload

@@ -13,7 +13,7 @@ from cluster_watch import WATCHES, Dependents
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, SetBack
 from croncord.domain.run import Run
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.raft import applier
 from croncord.state.clock_commands import RescheduleJobs
 from croncord.state.command import LeaderCommand

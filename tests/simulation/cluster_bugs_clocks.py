@@ -2,7 +2,7 @@
 
 from cluster_bugs import Patch, bug
 
-from croncord import cluster_clock
+from croncord.clock import cluster
 from croncord.node import starter
 from croncord.scheduler import planner
 
@@ -25,6 +25,6 @@ def each_node_believes_its_own_clock(patch: Patch) -> None:
     """The leader decides by what its machine's clock says, though all others contradict it."""
 
     def gullible(told, _kept, _others, **_more):
-        return cluster_clock.Verdict(told, is_of_machine=True)
+        return cluster.Verdict(told, is_of_machine=True)
 
-    patch(cluster_clock, "judge", gullible)
+    patch(cluster, "judge", gullible)

@@ -16,7 +16,7 @@ import msgspec
 from croncord.domain.run import Run
 from croncord.domain.run_summary import RunSummary, summary_of
 from croncord.logs.ledger_rows import day_of_id, matches
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 COMMIT_SECONDS = (0.0, 0.1)
 PAGE_ROWS = 300

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from croncord.domain.run import LogInfo, Messages
 from croncord.errors import Conflict, NotFound, StoreError
 from croncord.node.agent_journal import Note
-from croncord.ports import LaunchRequest, LogKey, ProcessEnd
+from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd
 
 UNFLUSHED_SECONDS = 5.0
 """So long the directory of a run is in memory only."""

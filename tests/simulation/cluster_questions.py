@@ -119,7 +119,7 @@ def by_run(story) -> dict[str, list[Witness]]:
 
 
 def key(run: Run):
-    from croncord.ports import LogKey  # noqa: PLC0415
+    from croncord.protocol.ports import LogKey  # noqa: PLC0415
 
     return LogKey(run.id, run.attempt)
 

@@ -17,7 +17,7 @@ from datadriven import Command
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec, Misfire, Retries, Target
 from croncord.domain.run import Run, run_id
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, RequestKill, TriggerRun
 

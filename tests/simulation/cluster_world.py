@@ -24,7 +24,7 @@ from cluster_machine import (
 from cluster_raft import Disk, Member
 from cluster_telling import EPOCH
 
-from croncord.cluster_clock import ClockReading, ClusterClock
+from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.domain.level import LEVEL
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node
@@ -37,11 +37,11 @@ from croncord.node.agent import Agent
 from croncord.node.clock_watch import ClockWatch
 from croncord.node.node_reports import NodeReports
 from croncord.node.reporter import Reporter
+from croncord.protocol.vitals import Vitals
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.commands import InitCluster, PutNode
-from croncord.vitals import Vitals
 
 ANSWER_SECONDS = 5.0
 

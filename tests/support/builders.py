@@ -7,6 +7,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, Node
 from croncord.domain.run import Run, run_id
 from croncord.domain.ticks import first_undecided
+from croncord.protocol.vitals import RunningScripts, Vitals
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
@@ -22,7 +23,6 @@ from croncord.state.commands import (
     TriggerRun,
 )
 from croncord.state.state import ClusterState, Outcome
-from croncord.vitals import RunningScripts, Vitals
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 

@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 from croncord.domain.run import run_id
-from croncord.frames import END, STDERR, STDOUT, encode_frame
 from croncord.logs.log_store import LogStore
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import END, STDERR, STDOUT, encode_frame
+from croncord.protocol.ports import LogKey
 
 NOMINAL = datetime(2026, 5, 1, 3, tzinfo=UTC)
 

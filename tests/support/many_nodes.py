@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from croncord.domain.model import Node
-from croncord.vitals import NodeReport, Vitals
+from croncord.protocol.vitals import NodeReport, Vitals
 
 DOWN, DRAINING = 41, 57
 """Every so many nodes are down or draining."""

@@ -6,13 +6,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from aiohttp import web
 
 from croncord.clock import SystemClock
-from croncord.cluster_clock import ClusterClock
+from croncord.clock.cluster import ClusterClock
 from croncord.errors import CronCordError, NoLeader
 from croncord.logs.log_store import LogStore
 from croncord.logs.replication import Replicator
+from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers import HttpPeers
-from croncord.peer_auth import PeerVerifier
-from croncord.peer_status import PeerStatus
+from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import peer_routes
 from croncord.web.tls_listener import TlsDoor
 

@@ -10,7 +10,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations
 from croncord.notify.notifier import alarms
-from croncord.ports import LogKey, RunFilter
+from croncord.protocol.ports import LogKey, RunFilter
 from croncord.scheduler.planner import PlannerInput, PlannerTimeouts, plan
 from croncord.state.commands import Claim, ClaimRuns
 

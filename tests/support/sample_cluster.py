@@ -9,7 +9,7 @@ from sample_services import ADMIN, OPERATOR, STDERR
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import CalendarSource, CalendarSpec, Period
 from croncord.domain.run import Messages
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.service.given_files import GivenFile
 from croncord.state.commands import PutCalendar
 

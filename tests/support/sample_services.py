@@ -16,12 +16,12 @@ from croncord.domain.level import LEVEL
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node
 from croncord.domain.run import LogInfo
-from croncord.frames import STDERR, STDOUT, encode_frame
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame
+from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services, notifications

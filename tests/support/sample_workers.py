@@ -6,10 +6,10 @@ from sample_services import ADMIN
 
 from croncord.domain.level import LEVEL
 from croncord.node.vault import SecretVault
+from croncord.protocol.vitals import NodeReport
 from croncord.service.worker_keys import WorkerKeys
 from croncord.state.commands import AdmitNode, PutNode
 from croncord.state.worker_commands import ConfirmWorkerKey, IssueWorkerKey
-from croncord.vitals import NodeReport
 
 OFFICE_SECRET = b"the cluster secret"
 

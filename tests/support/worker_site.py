@@ -21,7 +21,9 @@ from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.node.vault import SecretVault
 from croncord.node.worker_credentials import WorkerCredentials
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import Attach, Decided, Propose
 from croncord.raft.solo import SoloReplica
 from croncord.service.workers import WorkerDesk
 from croncord.state.commands import (
@@ -33,9 +35,7 @@ from croncord.state.commands import (
     TriggerRun,
     encode_command,
 )
-from croncord.vitals import Vitals
 from croncord.web.worker_door import WorkerDoor
-from croncord.worker_messages import Attach, Decided, Propose
 
 ME, DISK = "w1", "d1"
 

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.ansi import line_html
+from croncord.text.ansi import line_html
 
 LINES = [
     (b"plain", "plain"),

@@ -5,7 +5,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.calendars import WEEKDAYS, closed_by, closed_until, named_hours, names, read_calendar
+from croncord.domain.calendars import (
+    WEEKDAYS,
+    closed_by,
+    closed_until,
+    named_hours,
+    names,
+    read_calendar,
+)
 from croncord.domain.model import Calendar
 from croncord.errors import Invalid
 from croncord.schedule import zone_info

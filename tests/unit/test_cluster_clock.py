@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.cluster_clock import LASTS_SECONDS, ClockReading, ClusterClock
+from croncord.clock.cluster import LASTS_SECONDS, ClockReading, ClusterClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAY, HOUR, SECOND = timedelta(days=1), timedelta(hours=1), timedelta(seconds=1)

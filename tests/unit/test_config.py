@@ -3,9 +3,9 @@ from pathlib import Path
 
 import pytest
 
-from croncord.config import Settings, load_settings, read_secret
+from croncord.config.node_identity import KnownPlace, NodeIdentity
+from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.errors import ConfigError
-from croncord.node_identity import KnownPlace, NodeIdentity
 
 PEERS = [
     "n1=127.0.0.1:1,http://127.0.0.1:2",

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from certificates import write_files
 
-from croncord.config import read_secret
+from croncord.config.settings import read_secret
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.errors import ConfigError
 from croncord.tls.certificate import Identity

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.frames import (
+from croncord.protocol.log_frames import (
     END,
     GAP,
     HEADER_BYTES,

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from croncord.domain.run import Messages
-from croncord.messages import NAMES_MAX, NOTICES_MAX, MessageReader
-from croncord.output_lines import LINE_BYTES_MAX, REJECTED_MAX, UNNAMED
+from croncord.domain.runs.annotations import NAMES_MAX, NOTICES_MAX, MessageReader
+from croncord.protocol.script_outputs import LINE_BYTES_MAX, REJECTED_MAX, UNNAMED
 
 
 def told(*pieces: bytes, stream=1) -> Messages:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from croncord.pacing import READ_BURST_SECONDS, SLICE_SECONDS, ReadBudget, checkpoint, paced
+from croncord.clock.pacing import READ_BURST_SECONDS, SLICE_SECONDS, ReadBudget, checkpoint, paced
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.errors import Unauthenticated
-from croncord.peer_auth import (
+from croncord.net.peer_auth import (
     DIGEST,
     NONCE,
     SIGNATURE,

@@ -7,7 +7,7 @@ from yarl import URL
 
 from croncord.cli.connection import find_connection
 from croncord.errors import ConfigError
-from croncord.proxies import proxy_for
+from croncord.net.proxies import proxy_for
 
 TARGET = URL("https://hooks.example.com/secret")
 BOTH = {"HTTPS_PROXY": "proxy:3128", "HTTP_PROXY": "proxy:3128"}

@@ -5,7 +5,7 @@ import aiohttp
 import pytest
 from aiohttp.client_reqrep import ConnectionKey
 
-from croncord.reasons import cannot_listen, os_error_text
+from croncord.text.os_errors import cannot_listen, os_error_text
 
 KEY = ConnectionKey("n1", 8470, False, True, None, None, None)
 

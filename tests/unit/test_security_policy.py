@@ -2,9 +2,9 @@
 
 import pytest
 
-from croncord.config import load_settings
+from croncord.config.security_policy import SecurityPolicy
+from croncord.config.settings import load_settings
 from croncord.errors import ConfigError
-from croncord.security_policy import SecurityPolicy
 
 
 def policy_of(tmp_path, **settings):

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from croncord.errors import Invalid
-from croncord.text_files import decode_text, read_bytes, read_text
+from croncord.text.files import decode_text, read_bytes, read_text
 
 TEXT = "name = 'Köln'\nend\n"
 

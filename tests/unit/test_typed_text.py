@@ -7,14 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from linear_cost import assert_linear
 
-from croncord.typed_text import (
-    pair_in,
-    pairs_in,
-    plain_signs,
-    seconds_in,
-    short_span,
-    words_in,
-)
+from croncord.text.parsing import pair_in, pairs_in, plain_signs, seconds_in, short_span, words_in
 
 ANY_TEXT = st.text(max_size=60) | st.text("0123456789 =,\"'\n\\abhdms", max_size=60)
 

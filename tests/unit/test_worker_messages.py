@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.errors import Conflict, Malformed, NoLeader, Unauthenticated
-from croncord.worker_messages import (
+from croncord.protocol.worker import (
     BODY_BYTES_MAX,
     CODE_BYTES,
     Seal,

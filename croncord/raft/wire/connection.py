@@ -26,7 +26,7 @@ from croncord.raft.wire.handshake import (
 )
 from croncord.raft.wire.messages import Message
 from croncord.raft.wire.stream import Stream
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
 UNSENT_BYTES_MAX: Final = 64 * 1024 * 1024

@@ -26,8 +26,8 @@ from croncord.raft.wire.handshake import Handshake, Hello
 from croncord.raft.wire.messages import Message
 from croncord.raft.wire.resolve import Resolver, split_address
 from croncord.raft.wire.stream import EitherStream, PlainStream, Stream, TlsStream
-from croncord.reasons import cannot_listen, os_error_text
 from croncord.state.port import RefusedCopy
+from croncord.text.os_errors import cannot_listen, os_error_text
 from croncord.tls.node_certificate import NodeTls
 
 _log = logging.getLogger(__name__)

@@ -15,9 +15,9 @@ from aiohttp import web
 from croncord.domain.audit import AuditFilter
 from croncord.domain.audit_check import parse_anchor
 from croncord.domain.model import Value
-from croncord.printable import printable
 from croncord.service.audit_verify import Verification
 from croncord.service.views import Json, Time, View
+from croncord.text.printable import printable
 from croncord.web.api.endpoint import Call, Endpoint, json_answer
 from croncord.web.stream import send_bytes
 

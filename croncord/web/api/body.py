@@ -10,7 +10,7 @@ from aiohttp import web
 from croncord.domain.parameters import as_text
 from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
-from croncord.typed_text import exact_number
+from croncord.text.parsing import exact_number
 from croncord.web.errors import UnsupportedMedia
 
 JSON_BYTES_MAX = 2 * 1024 * 1024

@@ -5,7 +5,7 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
-from croncord.run_files import KeptFile, LeftOutFile, StoredFiles
+from croncord.protocol.artifacts import KeptFile, LeftOutFile, StoredFiles
 from croncord.service.views import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_answer
 from croncord.web.api.logs import Count, when_begun

@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.errors import FieldError, Invalid, Malformed
-from croncord.ports import LogChunk
+from croncord.protocol.ports import LogChunk
 from croncord.service.views import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery
 from croncord.web.output import Output, count_lines, without_first_lines

@@ -6,8 +6,8 @@ from typing import Final
 
 from aiohttp import web
 
+from croncord.clock.pacing import paced
 from croncord.metrics import Family, Measure, counter, exposition, gauge
-from croncord.pacing import paced
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery
 from croncord.web.reads import READS
 

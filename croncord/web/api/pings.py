@@ -9,8 +9,8 @@ from typing import Final
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.model import Value
-from croncord.pacing import checkpoint
 from croncord.service.pings import BODY_BYTES_MAX, Body
 from croncord.web import auth
 from croncord.web.api.body import BODY_SECONDS

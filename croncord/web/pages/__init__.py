@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from croncord.ports import RunLogs
+from croncord.protocol.ports import RunLogs
 from croncord.service import Services
 from croncord.web.pages.audit import AuditPage
 from croncord.web.pages.bulk import BulkPages

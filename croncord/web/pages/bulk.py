@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
+from croncord.clock.pacing import paced
 from croncord.errors import CronCordError
-from croncord.pacing import paced
 from croncord.service import Caller
 from croncord.service.jobs import JobService
 from croncord.web import auth

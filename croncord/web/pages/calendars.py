@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from croncord.calendars import WEEKDAYS, Hours, named_hours, read_calendar
+from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
 from croncord.domain.model import CalendarSpec
 from croncord.domain.preview import iso_utc
 from croncord.errors import CronCordError, FieldError, Invalid

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from aiohttp import web
 from markupsafe import Markup
 
-from croncord.pacing import paced
+from croncord.clock.pacing import paced
 from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.charts import minute_strip

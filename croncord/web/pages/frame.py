@@ -15,11 +15,11 @@ from jinja2.ext import Extension
 from jinja2.runtime import Context
 
 import croncord
+from croncord.clock.pacing import checkpoint
 from croncord.domain import job_fields
 from croncord.domain.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
-from croncord.pacing import checkpoint
-from croncord.ports import RunLogs
+from croncord.protocol.ports import RunLogs
 from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services

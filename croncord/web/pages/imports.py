@@ -11,8 +11,8 @@ from croncord.domain.fields import read_fields
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.schedule import zone_names
 from croncord.service.imports import JOBS_MAX, ImportAnswer, ImportWish
-from croncord.text_files import decode_text
-from croncord.typed_text import pairs_in, words_in
+from croncord.text.files import decode_text
+from croncord.text.parsing import pairs_in, words_in
 from croncord.web import auth
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame

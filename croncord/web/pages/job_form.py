@@ -13,8 +13,8 @@ from typing import Any
 from croncord.domain.job_fields import FIELDS, Kind, fields_of_kind, value_of
 from croncord.domain.validation import READ_ONLY, tidy_script
 from croncord.errors import FieldError, Invalid
-from croncord.text_files import decode_text
-from croncord.typed_text import bare, pair_in, pairs_in, pairs_text, quoted, seconds_in, words_in
+from croncord.text.files import decode_text
+from croncord.text.parsing import bare, pair_in, pairs_in, pairs_text, quoted, seconds_in, words_in
 from croncord.web.pages import parameter_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)

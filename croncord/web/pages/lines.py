@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from croncord.ansi import line_html, plain_text
-from croncord.ports import LogChunk
+from croncord.protocol.ports import LogChunk
+from croncord.text.ansi import line_html, plain_text
 
 LINE_BYTES_MAX: Final = 8192
 """A longer line is cut into several, so that binary output cannot stop the page."""

@@ -11,8 +11,8 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from croncord.clock.pacing import checkpoint
 from croncord.errors import CronCordError
-from croncord.pacing import checkpoint
 from croncord.service.caller import Caller
 from croncord.web import auth
 from croncord.web.pages.frame import Frame

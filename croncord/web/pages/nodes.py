@@ -13,7 +13,7 @@ from croncord.errors import Invalid, Malformed
 from croncord.service.filters import values_of
 from croncord.service.node_filter import NodeFilter
 from croncord.service.node_trust import AcceptedLabels
-from croncord.typed_text import pairs_in, pairs_text
+from croncord.text.parsing import pairs_in, pairs_text
 from croncord.web import auth
 from croncord.web.format import count
 from croncord.web.forms import form_of

@@ -9,7 +9,7 @@ from croncord.domain.channel_kinds import KINDS
 from croncord.domain.notification import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.domain.webhook_body import NAMES
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
-from croncord.typed_text import route_entries, routes_in, seconds_in, words_in
+from croncord.text.parsing import route_entries, routes_in, seconds_in, words_in
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other

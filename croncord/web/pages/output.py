@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from croncord.ports import LogChunk
+from croncord.protocol.ports import LogChunk
 from croncord.web import auth
 from croncord.web.format import look
 from croncord.web.output import Output

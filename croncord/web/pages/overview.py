@@ -6,13 +6,13 @@ from typing import Any
 
 from aiohttp import web
 
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.health import voters_in
 from croncord.domain.job_result import TROUBLES
 from croncord.domain.lifecycle import RunState
 from croncord.domain.preview import iso_utc
 from croncord.domain.run import Run
-from croncord.pacing import checkpoint, paced
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.job_troubles import FOR
 from croncord.web import auth

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from croncord.typed_text import pairs_in, quoted, words_in
+from croncord.text.parsing import pairs_in, quoted, words_in
 
 ROWS_MAX: Final = 30
 SPARE: Final = 3

@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.credentials import Grant
 from croncord.errors import FieldError, Invalid
-from croncord.typed_text import words_in
+from croncord.text.parsing import words_in
 
 _EVERY = "*"
 _LINE = re.compile(

@@ -14,7 +14,7 @@ from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.service import Caller
 from croncord.service.throttle import Throttled
-from croncord.typed_text import words_in
+from croncord.text.parsing import words_in
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other

@@ -2,9 +2,9 @@ import pytest
 from certificates import AUTHORITY, STRANGER
 from yarl import URL
 
-from croncord.addresses import address_towards
 from croncord.cli.connection import find_connection
 from croncord.errors import ConfigError
+from croncord.net.addresses import address_towards
 
 
 @pytest.fixture

@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.cli.own_service import own_service
+from croncord.config.last_failure import noting_failure
 from croncord.domain.health import judge
 from croncord.errors import ConfigError
-from croncord.last_failure import noting_failure
 
 AT = datetime(2026, 11, 24, tzinfo=UTC)
 

@@ -9,7 +9,7 @@ from left_files import leave
 
 from croncord.__main__ import NOUNS, main
 from croncord.cli.main import noun_parser
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 RENAMED = [
     ("address create", "webhook create", "deploy ci --report --json"),

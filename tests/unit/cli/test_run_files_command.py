@@ -1,7 +1,7 @@
 import pytest
 from left_files import leave
 
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 LEFT = {"report.csv": b"a,b\n", "sub/two\nlines": b"\0" * 100_000, "März": b""}
 

@@ -7,7 +7,7 @@ import pytest
 from cryptography import x509
 
 from croncord.clock import ManualClock
-from croncord.config import Settings, load_settings
+from croncord.config.settings import Settings, load_settings
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.renewal import Renewal, load_tls

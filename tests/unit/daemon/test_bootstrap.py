@@ -6,7 +6,7 @@ import pytest
 from peer_server import free_port
 
 from croncord.clock import ManualClock, SystemClock
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import (
     Introduction,
     admin_token,

@@ -8,14 +8,14 @@ from sample_services import ADMIN, CLUSTER_SECRET, Office, fast_directory
 from web_clients import door_to
 
 from croncord.clock import SystemClock
-from croncord.config import Settings, load_settings
+from croncord.config.settings import Settings, load_settings
 from croncord.daemon.cluster_entry import find_place, join
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner
 from croncord.domain.level import LEVEL
 from croncord.errors import ConfigError, StartBlocked
-from croncord.join_messages import JoinRequest
-from croncord.peer_status import PeerStatus
+from croncord.protocol.join import JoinRequest
+from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
 
 HERE = {"http": "10.0.0.9:8470", "raft": "10.0.0.9:8471"}

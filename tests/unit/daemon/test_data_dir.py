@@ -3,9 +3,9 @@ from datetime import UTC, datetime
 
 import pytest
 
+from croncord.config.node_identity import KnownPlace, NodeIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir, place_of
 from croncord.errors import ConfigError
-from croncord.node_identity import KnownPlace, NodeIdentity
 
 AT = datetime(2026, 11, 24, tzinfo=UTC)
 

@@ -15,7 +15,7 @@ from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.host_setup import HostSetup
 from croncord.daemon.join import _joining_changes
 from croncord.errors import ConfigError, Unauthenticated
-from croncord.join_messages import JoinAnswer, JoinRequest, ca_fingerprint
+from croncord.protocol.join import JoinAnswer, JoinRequest, ca_fingerprint
 from croncord.raft.invitation import Invitations, JoinCall, pinned_ca
 
 

@@ -6,7 +6,7 @@ from builders import Cluster
 from croncord.daemon.only_here import OnlyHere
 from croncord.domain.run import LogInfo
 from croncord.errors import Conflict, Unreachable
-from croncord.ports import LogKey, LogStatus
+from croncord.protocol.ports import LogKey, LogStatus
 
 DAYS = {"20261123": (5, 1), "20261124": (7, 2)}
 

@@ -7,10 +7,10 @@ from sample_services import fast_directory
 from system_service import SERVICE_USER, install_service, needs_root, owners
 
 from croncord.__main__ import main
+from croncord.config.node_identity import NodeIdentity
 from croncord.daemon import recover
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.ownership import acting_as
-from croncord.node_identity import NodeIdentity
 
 
 def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, monkeypatch, capsys):

@@ -7,7 +7,7 @@ import pytest
 from certificates import AUTHORITY, NOW, STRANGER, node_tls, write_files
 
 from croncord.clock import ManualClock
-from croncord.config import Settings
+from croncord.config.settings import Settings
 from croncord.daemon.renewal import Renewal
 from croncord.daemon.renewal import node_tls as certificate_of
 from croncord.errors import ConfigError

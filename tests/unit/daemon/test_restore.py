@@ -30,7 +30,7 @@ from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
-from croncord.ports import LogKey, RunFilter
+from croncord.protocol.ports import LogKey, RunFilter
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import read_snapshot
 from croncord.service.backup import BackupOrder

@@ -21,7 +21,7 @@ from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.agent_journal import FileJournal, Note
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.raft.journal import LmdbJournal
 
 START = datetime(2026, 5, 1, 12, tzinfo=UTC)

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.cluster_clock import LASTS_SECONDS, ClusterClock
+from croncord.clock.cluster import LASTS_SECONDS, ClusterClock
 from croncord.logs.age_clock import AgeClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)

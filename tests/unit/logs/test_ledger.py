@@ -17,7 +17,7 @@ from croncord.logs import newest_rows
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import PAIR, pack_run, unpack_run
 from croncord.logs.store import Reading
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 START = datetime(2026, 5, 1, 12, tzinfo=UTC)
 

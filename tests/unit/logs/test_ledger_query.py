@@ -9,7 +9,7 @@ from test_ledger import START, expected, ledger_at, row
 
 from croncord.logs import ledger_query
 from croncord.logs.store import READERS_MAX, Reading
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 JOBS = [f"j{number}" for number in range(500)]
 TEAM = frozenset(JOBS[::5])

@@ -4,13 +4,13 @@ import pytest
 from log_material import end, numbered, out
 
 from croncord.errors import Conflict, Invalid
-from croncord.frames import STDOUT, SYSTEM, decode_frames, encode_frame, encode_gap
 from croncord.logs.blocks import BLOCK_BYTES
 from croncord.logs.chunks import CHUNK_BYTES, Position, cut_blocks
 from croncord.logs.keys import LogRow
 from croncord.logs.live import LiveLog
 from croncord.logs.live_logs import LiveLogs
 from croncord.logs.tally import Tally
+from croncord.protocol.log_frames import STDOUT, SYSTEM, decode_frames, encode_frame, encode_gap
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.domain.policy import keepers
 from croncord.domain.run import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
 from croncord.logs.copies import FOLLOW_AFTER_SECONDS, CopyKeeper
-from croncord.ports import LogKey, LogStatus
+from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.commands import ClaimRuns, TriggerRun
 from croncord.state.state import Outcome
 

@@ -6,12 +6,12 @@ import pytest
 from log_material import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
 from croncord.errors import StoreError
-from croncord.frames import decode_frames
 from croncord.logs.block_table import blocks_from, put_block
 from croncord.logs.keys import day_of, pack, pack_row, unpack_row
 from croncord.logs.scrub import Scrub
 from croncord.logs.soundness import is_damaged, is_short
 from croncord.logs.store import Store
+from croncord.protocol.log_frames import decode_frames
 
 KEY = a_key()
 DAY = day_of(pack(KEY))

@@ -9,10 +9,10 @@ import pytest
 from log_material import NOMINAL, a_key, end, framed, out, store_at, write
 from refusing_disk import written_or_refused
 
-from croncord.frames import decode_frames, gap_bytes
 from croncord.logs.keys import day_of, pack
 from croncord.logs.local import LocalLogs
 from croncord.logs.log_store import LogStore
+from croncord.protocol.log_frames import decode_frames, gap_bytes
 
 KEY, OLD = a_key(), a_key("old")
 

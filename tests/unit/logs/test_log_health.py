@@ -13,7 +13,7 @@ from croncord.logs.gaps import Gap
 from croncord.logs.health import LogHealth
 from croncord.logs.keys import day_of, pack
 from croncord.logs.scrub import Scrub
-from croncord.ports import Absence
+from croncord.protocol.ports import Absence
 
 KEY = a_key()
 

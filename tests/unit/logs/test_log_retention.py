@@ -19,7 +19,7 @@ from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_fill import LedgerFiller
 from croncord.logs.retention import Retention
-from croncord.ports import LogKey, RunFilter
+from croncord.protocol.ports import LogKey, RunFilter
 
 NOW = datetime(2026, 5, 20, 15, tzinfo=UTC)
 

@@ -8,11 +8,11 @@ from hypothesis import strategies as st
 from log_material import a_key, end, err, numbered, out, store_at, write
 from waiting import HANG_SECONDS
 
-from croncord.frames import STDOUT, encode_frame
 from croncord.logs import search
 from croncord.logs.regex_worker import matching_lines
 from croncord.logs.search import lines_with
-from croncord.ports import SearchOrder
+from croncord.protocol.log_frames import STDOUT, encode_frame
+from croncord.protocol.ports import SearchOrder
 
 KEY = a_key()
 OTHER = a_key("other")

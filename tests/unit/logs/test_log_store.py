@@ -21,13 +21,13 @@ from log_material import (
 )
 
 from croncord.errors import Conflict, Invalid, NotFound, StoreError
-from croncord.frames import decode_frames
 from croncord.logs import live_logs
 from croncord.logs.blocks import BLOCK_BYTES
 from croncord.logs.disk import Disk
 from croncord.logs.keys import day_of, pack
 from croncord.logs.log_store import LogStore
 from croncord.logs.store import Store
+from croncord.protocol.log_frames import decode_frames
 
 KEY = a_key()
 

@@ -28,7 +28,7 @@ from croncord.logs.ledger_counts import ROWS
 from croncord.logs.ledger_rows import pack_run
 from croncord.logs.scrub import Scrub
 from croncord.logs.survey import Survey
-from croncord.ports import Absence, LogKey
+from croncord.protocol.ports import Absence, LogKey
 
 REPLICAS = ("n1", "n2", "n3")
 SMALL = numbered(2) + end()

@@ -13,13 +13,13 @@ from waiting import eventually
 from croncord.clock import SystemClock
 from croncord.domain.lifecycle import Reason, RunState
 from croncord.errors import Conflict
-from croncord.frames import decode_frames
 from croncord.logs.copies import CopyKeeper
 from croncord.logs.durability import Confirming
 from croncord.logs.lost_output import OutputCloser
 from croncord.logs.rejoined_node import Returning
 from croncord.logs.tally import output_bytes
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import decode_frames
+from croncord.protocol.ports import LogKey
 from croncord.state.commands import ConcludeRuns, Conclusion
 
 LINES = numbered(3000)

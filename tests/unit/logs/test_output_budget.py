@@ -8,10 +8,10 @@ from log_material import NOMINAL, a_key, end, out
 from waiting import HANG_SECONDS
 
 from croncord.errors import StoreError
-from croncord.frames import SYSTEM, decode_frames, gap_bytes
 from croncord.logs.local import LocalLogs
 from croncord.logs.log_store import LogStore
 from croncord.logs.reading import local_frames
+from croncord.protocol.log_frames import SYSTEM, decode_frames, gap_bytes
 
 KEY = a_key()
 PIECES = [out(random.Random(n).randbytes(50_000), n) for n in range(120)]

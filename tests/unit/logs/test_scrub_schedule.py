@@ -8,7 +8,7 @@ from test_log_retention import row
 
 from croncord.logs import scrub
 from croncord.logs.scrub import SHARES, Scrub
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 DAYS = 30
 

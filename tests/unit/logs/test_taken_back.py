@@ -7,7 +7,7 @@ from builders import Cluster, at
 from croncord.clock import ManualClock
 from croncord.logs.ledger import RunLedger
 from croncord.logs.taken_back import TakenBackRows
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 
 AHEAD = 12 * 3600
 

@@ -20,7 +20,6 @@ from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import JobSpec
 from croncord.domain.run import LogInfo
 from croncord.errors import NoLeader, OutcomeUnknown, StoreError
-from croncord.frames import GAP, SYSTEM, decode_frames
 from croncord.node import launcher
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import Note, VolatileJournal
@@ -28,7 +27,8 @@ from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot, find_home, label_of
 from croncord.node.kill import carries, process_table
 from croncord.node.runner import ProcessRunner
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
-from croncord.ports import LaunchRequest, LogChunk, LogKey, LogStatus, ProcessEnd
+from croncord.protocol.log_frames import GAP, SYSTEM, decode_frames
+from croncord.protocol.ports import LaunchRequest, LogChunk, LogKey, LogStatus, ProcessEnd
 from croncord.raft.solo import SoloReplica
 from croncord.state.commands import (
     Assignment,

@@ -16,16 +16,16 @@ import waiting
 from waiting import eventually
 
 import croncord
-from croncord.frames import END, HEADER_BYTES
 from croncord.node import kill, order, rundir
-from croncord.ports import LogKey
+from croncord.protocol.log_frames import END, HEADER_BYTES
+from croncord.protocol.ports import LogKey
 
 DAEMON = """
     import asyncio, sys
     sys.path[:0] = sys.argv[2].split(":")
     from conftest import Bench
     from pathlib import Path
-    from croncord.ports import LogKey
+    from croncord.protocol.ports import LogKey
 
     async def main():
         bench = Bench(Path(sys.argv[1]))

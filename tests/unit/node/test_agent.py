@@ -16,7 +16,7 @@ from croncord.node.starter import (
     HEAD_START_SECONDS,
     head_start_seconds,
 )
-from croncord.ports import LogKey, UpstreamFiles
+from croncord.protocol.ports import LogKey, UpstreamFiles
 from croncord.state.commands import (
     Claim,
     ClaimRuns,

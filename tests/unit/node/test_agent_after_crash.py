@@ -11,7 +11,7 @@ from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Misfire
 from croncord.node.agent_journal import Note, VolatileJournal
 from croncord.node.scripted import Play
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.state.commands import Claim, ClaimRuns, MarkNodes, PutNode
 
 ME = "n1"

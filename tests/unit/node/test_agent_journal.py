@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from croncord.errors import StoreError
 from croncord.node import agent_journal
 from croncord.node.agent_journal import FileJournal, Note
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 A, B, C = LogKey("ra", 1), LogKey("rb", 2), LogKey("rc", 1)
 

@@ -8,7 +8,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from croncord.frames import (
+from croncord.node.capture import Capture
+from croncord.node.tail import Tail
+from croncord.protocol.log_frames import (
     END,
     STDERR,
     STDOUT,
@@ -17,8 +19,6 @@ from croncord.frames import (
     encode_frame,
     gap_bytes,
 )
-from croncord.node.capture import Capture
-from croncord.node.tail import Tail
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 from builders import node
 
 from croncord.clock import ManualClock
-from croncord.cluster_clock import ClockReading, ClusterClock
+from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.clock_watch import ClockWatch
 from croncord.node.node_reports import NodeReports

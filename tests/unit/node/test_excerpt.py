@@ -2,8 +2,16 @@
 
 import pytest
 
-from croncord.frames import END, STDERR, STDOUT, SYSTEM, Frame, decode_frames, encode_gap
 from croncord.node.supervision import CHARACTERS, LINES, Excerpt
+from croncord.protocol.log_frames import (
+    END,
+    STDERR,
+    STDOUT,
+    SYSTEM,
+    Frame,
+    decode_frames,
+    encode_gap,
+)
 
 
 def excerpt_of(*frames):

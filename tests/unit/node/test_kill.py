@@ -14,7 +14,7 @@ from croncord.node import kill
 from croncord.node.clearing import end_runs
 from croncord.node.rundir import read_json
 from croncord.node.shim_handle import ShimHandle
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 PYTHON = f"#!{sys.executable} -I\n"
 

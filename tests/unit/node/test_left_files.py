@@ -16,8 +16,8 @@ from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import GivenFiles, Run, RunFiles
 from croncord.errors import StoreError
 from croncord.node import left_files, order
-from croncord.ports import LogKey
-from croncord.run_files import StoredFiles
+from croncord.protocol.artifacts import StoredFiles
+from croncord.protocol.ports import LogKey
 
 KEY = LogKey("run", 1)
 NOON = datetime(2027, 1, 31, 12, tzinfo=UTC)

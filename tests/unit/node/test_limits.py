@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from waiting import eventually
 
-from croncord.frames import gap_bytes
 from croncord.node import usage
 from croncord.node.kill import look
 from croncord.node.result_queue import result_of
+from croncord.protocol.log_frames import gap_bytes
 
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024

@@ -23,7 +23,7 @@ NODE = """
     from croncord.node.agent import Agent
     from croncord.node.agent_journal import FileJournal
     from croncord.node.runner import ProcessRunner
-    from croncord.ports import LogKey
+    from croncord.protocol.ports import LogKey
     from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
     from croncord.raft.solo import SoloReplica
     from waiting import HANG_SECONDS, eventually

@@ -8,7 +8,7 @@ from croncord.clock import SystemClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.peer_check import PeerCheck
 from croncord.node.peers import RefusedCall
-from croncord.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 
 N2, N3 = "http://n2.example:8470", "http://n3.example:8470"
 LED = PeerStatus(name="n2", leader="n3", has_leader=True)

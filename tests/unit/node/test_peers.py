@@ -15,11 +15,11 @@ from waiting import HANG_SECONDS, eventually
 from croncord.clock import ManualClock, SystemClock
 from croncord.domain.run import milliseconds
 from croncord.errors import NotFound, Unreachable
+from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers import HttpPeers, RefusedCall
-from croncord.peer_auth import PeerSigner
-from croncord.peer_status import PeerStatus
-from croncord.ports import LogKey
-from croncord.vitals import NodeReport, Vitals
+from croncord.protocol.peer_status import PeerStatus
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.web import peer_routes
 
 KEY = a_key()

@@ -12,9 +12,9 @@ from peer_server import SECRET, PeerServer
 from croncord.clock import SystemClock
 from croncord.domain.run import milliseconds
 from croncord.errors import Unreachable
+from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers import HttpPeers
-from croncord.peer_auth import PeerSigner
-from croncord.vitals import Vitals
+from croncord.protocol.vitals import Vitals
 
 KEY = a_key()
 

@@ -20,10 +20,10 @@ from waiting import eventually
 
 from croncord.domain.run import Messages
 from croncord.errors import Conflict, Forbidden, NotFound, StoreError
-from croncord.frames import gap_bytes
 from croncord.node import order, supervision
 from croncord.node.rundir import read_json
-from croncord.ports import LogKey, OutputBehind
+from croncord.protocol.log_frames import gap_bytes
+from croncord.protocol.ports import LogKey, OutputBehind
 
 PYTHON = f"#!{sys.executable}\n"
 

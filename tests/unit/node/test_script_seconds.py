@@ -7,7 +7,7 @@ from builders import NOON, at, vitals
 
 from croncord.clock import ManualClock
 from croncord.node.node_reports import NodeReports
-from croncord.vitals import RunningScripts
+from croncord.protocol.vitals import RunningScripts
 
 
 async def test_a_script_is_reported_until_it_ends_also_after_a_restart_of_the_daemon(bench):

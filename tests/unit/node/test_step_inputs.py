@@ -23,7 +23,7 @@ from croncord.node.agent import Agent
 from croncord.node.agent_journal import VolatileJournal
 from croncord.node.result_queue import ResultQueue
 from croncord.node.vault import SecretVault
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.raft.solo import SoloReplica
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import run_in_reach

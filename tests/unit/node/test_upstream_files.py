@@ -11,7 +11,7 @@ from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.run import Run, RunFiles
 from croncord.node.left_files import NAMED_MAX
 from croncord.node.upstream_files import download
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 

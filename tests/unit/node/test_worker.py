@@ -14,7 +14,8 @@ from croncord.errors import Conflict, StoreError
 from croncord.node import attachment
 from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.scripted import Play
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
+from croncord.protocol.worker import Asked, Attach, CatchUp
 from croncord.service.workers import AccessEnded, ConnectedWorker, Peer
 from croncord.state.commands import (
     Claim,
@@ -32,7 +33,6 @@ from croncord.state.commands import (
 )
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import OrderBook, state_of
-from croncord.worker_messages import Asked, Attach, CatchUp
 
 
 @pytest.fixture

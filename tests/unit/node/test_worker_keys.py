@@ -13,6 +13,7 @@ from croncord.domain.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
 from croncord.node import attachment
 from croncord.node.scripted import Play, ScriptedMachine
+from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
 from croncord.service import workers
 from croncord.state.commands import MarkNodes, PutNode, RemoveNode
 from croncord.state.worker_commands import (
@@ -22,7 +23,6 @@ from croncord.state.worker_commands import (
     RequireWorkerKeys,
 )
 from croncord.state.workers_apply import identity_of
-from croncord.worker_messages import DuplicateNode, NextKey, RenewKey, Revoked
 
 DAY = timedelta(days=1, seconds=1)
 

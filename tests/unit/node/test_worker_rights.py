@@ -23,7 +23,21 @@ from croncord.errors import Forbidden, Malformed, NotFound
 from croncord.node.scripted import Play
 from croncord.node.sealed_outputs import output_label, true_outputs
 from croncord.node.vault import SecretVault
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
+from croncord.protocol.worker import (
+    AppendOutput,
+    Asked,
+    Attach,
+    CatchUp,
+    CloseOutput,
+    DeleteOutput,
+    OpenOutput,
+    Pieces,
+    Propose,
+    ReadOutput,
+    RenewKey,
+    Report,
+)
 from croncord.service.worker_rights import own_command
 from croncord.state.access_commands import PutSecret
 from croncord.state.apply import HANDLERS
@@ -39,20 +53,6 @@ from croncord.state.commands import (
     RemoveNode,
     ReportKill,
     RunResult,
-)
-from croncord.worker_messages import (
-    AppendOutput,
-    Asked,
-    Attach,
-    CatchUp,
-    CloseOutput,
-    DeleteOutput,
-    OpenOutput,
-    Pieces,
-    Propose,
-    ReadOutput,
-    RenewKey,
-    Report,
 )
 
 VAULT = SecretVault(SECRET)

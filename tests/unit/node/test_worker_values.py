@@ -14,6 +14,7 @@ from croncord.domain.run import Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.node_reports import NodeReports
 from croncord.node.scripted import Play
+from croncord.protocol.worker import Report
 from croncord.service.worker_rights import RUNS_MAX, own_command
 from croncord.state.commands import (
     COMMAND_BYTES_MAX,
@@ -27,7 +28,6 @@ from croncord.state.commands import (
     ReportKill,
     RunResult,
 )
-from croncord.worker_messages import Report
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)

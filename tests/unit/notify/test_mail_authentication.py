@@ -10,6 +10,7 @@ from certificates import plain_authority, write_files
 from notice_servers import http_sink, server_tls, smtp_sink
 from sample_services import CLUSTER_SECRET
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notification import (
     MICROSOFT_SMTP_SCOPE,
     SMTP_SEAL,
@@ -24,7 +25,6 @@ from croncord.node.vault import SecretVault
 from croncord.notify import mail
 from croncord.notify.sinks import Senders
 from croncord.notify.webhook import DeliveryError
-from croncord.security_policy import SecurityPolicy
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 

@@ -11,6 +11,7 @@ from certificates import write_files
 from notice_servers import http_sink, server_tls, smtp_sink
 from sample_services import CLUSTER_SECRET
 
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notification import (
     CHANNEL_SEAL,
     HEARTBEAT_SEAL,
@@ -27,7 +28,6 @@ from croncord.node.vault import SecretVault
 from croncord.notify import command, mail, webhook
 from croncord.notify.sinks import Senders
 from croncord.notify.webhook import DeliveryError
-from croncord.security_policy import SecurityPolicy
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 

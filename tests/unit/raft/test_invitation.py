@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from croncord.errors import ConfigError, Malformed, Unauthenticated
-from croncord.join_messages import JoinAnswer, JoinRequest
+from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.invitation import Invitations, JoinCall
 
 SECRET = b"the secret of the cluster"

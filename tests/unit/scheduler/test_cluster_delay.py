@@ -6,11 +6,11 @@ from builders import Cluster, at
 
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Retries, Target
+from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.deferral import DEFERRED_MAX
 from croncord.scheduler.early_claims import early_claims
 from croncord.state.commands import FinishRuns, RunResult
 from croncord.state.snapshot import decode_state, encode_state
-from croncord.vitals import RunningScripts
 
 EVERY_SECOND = "* * * * * *"
 

@@ -8,7 +8,7 @@ from builders import NOON, node, vitals
 from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import ManualClock, SystemClock
-from croncord.cluster_clock import ClusterClock
+from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec
 from croncord.node.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica

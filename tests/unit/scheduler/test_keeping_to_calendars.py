@@ -2,7 +2,7 @@
 
 from builders import NOON, Cluster, at
 
-from croncord.calendars import read_calendar
+from croncord.domain.calendars import read_calendar
 from croncord.domain.model import JobSpec, Misfire
 from croncord.state.commands import DeleteCalendar, PutCalendar, PutJob
 from croncord.state.snapshot import decode_state, encode_state

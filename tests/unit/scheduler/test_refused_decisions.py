@@ -9,7 +9,7 @@ from builders import NOON, node
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.cluster_clock import ClusterClock
+from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec, Parameter
 from croncord.node.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica

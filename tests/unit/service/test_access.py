@@ -6,6 +6,7 @@ import pytest
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, VIEWER, Office, fast_directory
 
 from croncord.clock import ManualClock, SystemClock
+from croncord.config.security_policy import SecurityPolicy
 from croncord.errors import (
     Conflict,
     Forbidden,
@@ -15,7 +16,6 @@ from croncord.errors import (
     Unauthenticated,
 )
 from croncord.raft.solo import SoloReplica
-from croncord.security_policy import SecurityPolicy
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller
 from croncord.service.people import PeopleService

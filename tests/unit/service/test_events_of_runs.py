@@ -2,7 +2,7 @@ import msgspec
 from sample_services import OPERATOR, VIEWER
 
 from croncord.node.node_reports import NodeReports
-from croncord.vitals import Vitals
+from croncord.protocol.vitals import Vitals
 
 
 async def test_runs_that_follow_from_something_else_are_told_too(office):

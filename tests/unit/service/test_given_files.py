@@ -4,7 +4,7 @@ import pytest
 from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import Conflict, Invalid, NotFound, TooLarge
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 from croncord.service import given_files
 from croncord.service.given_files import GivenFile, file_name
 

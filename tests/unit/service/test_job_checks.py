@@ -8,7 +8,7 @@ from sample_services import ADMIN, VIEWER
 from croncord.domain.credentials import Grant
 from croncord.domain.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
-from croncord.ports import AuditFilter
+from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
 from croncord.service.imports import ImportWish
 from croncord.service.job_check import JobChanges

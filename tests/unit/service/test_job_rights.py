@@ -10,9 +10,9 @@ from croncord.domain.credentials import Grant
 from croncord.domain.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
 from croncord.service.job_check import JobChanges
-from croncord.vitals import NodeReport, Vitals
 
 BOTH = ["team-a", "team-b"]
 

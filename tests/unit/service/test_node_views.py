@@ -6,10 +6,10 @@ from types import MappingProxyType
 import pytest
 from sample_services import ADMIN, Office, fast_directory
 
-from croncord.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.solo import SoloReplica
 from croncord.state.port import Unreached
-from croncord.vitals import NodeReport, Vitals
 
 
 class Group(SoloReplica):

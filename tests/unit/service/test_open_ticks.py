@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from builders import NOON, Cluster
 
-from croncord.calendars import closed_by, read_calendar
+from croncord.domain.calendars import closed_by, read_calendar
 from croncord.domain.ticks import undecided_ticks
 from croncord.service import open_ticks
 from croncord.service.open_ticks import OpenTicks

@@ -5,7 +5,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.credentials import Grant
 from croncord.errors import Conflict, Forbidden, NotFound
-from croncord.ports import AuditFilter
+from croncord.protocol.ports import AuditFilter
 from croncord.service.caller import Caller
 
 EVE = Caller("user:eve", "operator", "")

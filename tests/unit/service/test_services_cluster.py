@@ -7,12 +7,12 @@ from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
 from croncord.domain.level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
+from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.solo import SoloReplica
 from croncord.service.cluster import WantedLogLevel
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.commands import SetLogLevel
 from croncord.state.state import Outcome, Refusal
-from croncord.vitals import NodeReport, Vitals
 
 
 def report(office, name, **fields):

@@ -9,7 +9,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 from croncord.domain.model import Node
 from croncord.domain.run import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
-from croncord.ports import LogStatus
+from croncord.protocol.ports import LogStatus
 from croncord.service import runs
 from croncord.state.commands import PutNode
 

@@ -7,9 +7,10 @@ import pytest
 from builders import NOON, at, node, vitals
 from why_cluster import Inquiry
 
-from croncord.calendars import read_calendar
+from croncord.domain.calendars import read_calendar
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Limits, Retries, Target
+from croncord.protocol.vitals import NodeReport
 from croncord.service.pending_reason import waits_for
 from croncord.state.commands import (
     Backfill,
@@ -19,7 +20,6 @@ from croncord.state.commands import (
     PutNode,
     ReconnectRuns,
 )
-from croncord.vitals import NodeReport
 
 
 def told(cluster, run):

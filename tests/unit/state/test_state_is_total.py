@@ -11,7 +11,7 @@ from builders import NOON, Cluster, at, node
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from croncord.calendars import read_calendar
+from croncord.domain.calendars import read_calendar
 from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.run import run_id

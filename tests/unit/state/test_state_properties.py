@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from croncord.calendars import read_calendar
+from croncord.domain.calendars import read_calendar
 from croncord.domain.level import LEVEL
 from croncord.domain.lifecycle import OPEN_STATES, RunState
 from croncord.domain.model import Dependency, Retries, Target

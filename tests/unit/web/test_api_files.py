@@ -6,7 +6,7 @@ import pytest
 from left_files import leave
 from page_visitor import check_html, visiting
 
-from croncord.ports import LogKey
+from croncord.protocol.ports import LogKey
 
 NAMES = [
     "report.csv",

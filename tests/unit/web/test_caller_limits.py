@@ -13,9 +13,9 @@ from page_visitor import visiting
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_directory
 
 from croncord.clock import ManualClock
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notification_text import headline
 from croncord.errors import Conflict, Invalid
-from croncord.security_policy import SecurityPolicy
 from croncord.state import starting
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
 

@@ -10,10 +10,10 @@ from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, Office, fast
 from waiting import eventually
 
 from croncord.clock import ManualClock
+from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.credentials import Account
 from croncord.domain.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
-from croncord.security_policy import SecurityPolicy
 from croncord.service import access as access_module
 from croncord.service.audit import AuditFilter
 from croncord.service.password_attempts import (

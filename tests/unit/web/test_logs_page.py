@@ -7,7 +7,7 @@ import pytest
 from page_visitor import check_html, visiting
 from sample_services import STDERR
 
-from croncord.frames import STDOUT
+from croncord.protocol.log_frames import STDOUT
 from croncord.state.commands import MarkNodes
 
 

@@ -16,7 +16,7 @@ from sample_services import ADMIN
 
 from croncord.domain.audit import AuditEntry
 from croncord.domain.lifecycle import RunState
-from croncord.ports import RunFilter
+from croncord.protocol.ports import RunFilter
 from croncord.web.api.table import ENDPOINTS
 
 pytestmark = pytest.mark.heavy

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.ports import LogChunk
+from croncord.protocol.ports import LogChunk
 from croncord.web.pages.lines import HELD_CHUNKS_MAX, LINE_BYTES_MAX, Line, OutputLines
 
 HEADER = 8

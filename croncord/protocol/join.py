@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from croncord.domain.model import Name, NodeRole
-from croncord.worker_messages import OwnKey
+from croncord.protocol.worker import OwnKey
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.errors import FieldError, Invalid
-from croncord.reasons import os_error_text
+from croncord.text.os_errors import os_error_text
 
 STANDARD_INPUT: Final = "-"
 TEXT_BYTES_MAX: Final = 64 * 2**20

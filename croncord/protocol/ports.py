@@ -19,7 +19,7 @@ from croncord.domain.audit_check import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
 from croncord.domain.run import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
 from croncord.domain.run_summary import RunSummary
-from croncord.vitals import NodeReport, Vitals
+from croncord.protocol.vitals import NodeReport, Vitals
 
 # --- output ---------------------------------------------------------------------------------------
 
@@ -32,7 +32,7 @@ class LogKey(msgspec.Struct, frozen=True, order=True):
 
     @property
     def files(self) -> "LogKey":
-        """Names what holds the files that this attempt left: an output too, see `croncord.run_files`."""
+        """Names what holds the files that this attempt left: an output too, see `croncord.protocol.artifacts`."""
         return LogKey(self.run_id, self.attempt + FILES_FROM)
 
 

@@ -1,4 +1,4 @@
-"""Runs `pattern_worker`, the subprocess that compiles and matches users' regular expressions."""
+"""Runs `regex_worker`, the subprocess that compiles and matches users' regular expressions."""
 
 import asyncio
 import json
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 _TIMEOUT_SECONDS: Final = 30.0
-_WORKER: Final = str(Path(__file__).with_name("pattern_worker.py"))
+_WORKER: Final = str(Path(__file__).with_name("regex_worker.py"))
 
 
 async def run_tasks(tasks: Sequence[Sequence[str]]) -> list[Any]:

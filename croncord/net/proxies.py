@@ -10,8 +10,8 @@ from urllib.parse import unquote, unquote_to_bytes
 
 from yarl import URL
 
-from croncord.addresses import is_loopback
 from croncord.errors import ConfigError
+from croncord.net.addresses import is_loopback
 
 PROXY_VARIABLES: Final = (
     "https_proxy",

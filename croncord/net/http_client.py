@@ -17,8 +17,8 @@ import aiohttp
 from yarl import URL
 
 from croncord.errors import ConfigError
-from croncord.proxies import Proxy, bypass_hint, proxy_for
-from croncord.reasons import os_error_text
+from croncord.net.proxies import Proxy, bypass_hint, proxy_for
+from croncord.text.os_errors import os_error_text
 from croncord.tls import UNTRUSTED_CODES
 from croncord.tls.trust import client_context
 

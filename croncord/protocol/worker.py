@@ -36,8 +36,8 @@ from croncord.errors import (
     Unauthenticated,
     Unreachable,
 )
-from croncord.ports import LogChunk, LogKey
-from croncord.vitals import Vitals
+from croncord.protocol.ports import LogChunk, LogKey
+from croncord.protocol.vitals import Vitals
 
 PATH: Final = "internal/v1/worker"
 NONCE_BYTES: Final = 32

@@ -8,7 +8,22 @@ from typing import Any, Literal
 
 import msgspec
 
-from croncord.addresses import (
+from croncord.config.file import read_config_file
+from croncord.config.node_identity import KnownPlace, unknown_place
+from croncord.config.security_policy import (
+    PING_RATE_LIMIT,
+    TOKEN_AGE_DAYS_MAX,
+    WEBHOOK_RATE_LIMIT,
+    SecurityPolicy,
+    is_host_pattern,
+)
+from croncord.domain.credentials import Role
+from croncord.domain.fields import field_types, wrong_fields
+from croncord.domain.group_roles import GroupRole, parse_group_role
+from croncord.domain.model import LogLevel, Name, NodeRole
+from croncord.domain.public_address import wrong_public_url
+from croncord.errors import ConfigError, Invalid
+from croncord.net.addresses import (
     HTTP_PORT,
     RAFT_PORT,
     Network,
@@ -20,24 +35,9 @@ from croncord.addresses import (
     split_address,
     with_scheme,
 )
-from croncord.config_file import read_config_file
-from croncord.domain.credentials import Role
-from croncord.domain.fields import field_types, wrong_fields
-from croncord.domain.group_roles import GroupRole, parse_group_role
-from croncord.domain.model import LogLevel, Name, NodeRole
-from croncord.domain.public_address import wrong_public_url
-from croncord.errors import ConfigError, Invalid
-from croncord.file_modes import check_private, chown_hint
-from croncord.node_identity import KnownPlace, unknown_place
-from croncord.security_policy import (
-    PING_RATE_LIMIT,
-    TOKEN_AGE_DAYS_MAX,
-    WEBHOOK_RATE_LIMIT,
-    SecurityPolicy,
-    is_host_pattern,
-)
-from croncord.text_files import read_text
-from croncord.typed_text import pairs_in
+from croncord.storage.file_modes import check_private, chown_hint
+from croncord.text.files import read_text
+from croncord.text.parsing import pairs_in
 
 SECRET_CHARACTERS_MIN = 16
 _WEB = ("http://", "https://")

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from croncord.errors import ConfigError, Invalid
-from croncord.text_files import pasted_signs, read_text
+from croncord.text.files import pasted_signs, read_text
 
 
 def read_config_file(path: Path, known: Sequence[str]) -> dict[str, Any]:

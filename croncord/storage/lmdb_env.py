@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import lmdb
 
-from croncord.reserve import overwrite_in_place
+from croncord.storage.disk_reserve import overwrite_in_place
 
 LmdbError = lmdb.Error
 MapFull = lmdb.MapFullError

@@ -14,8 +14,8 @@ import msgspec
 
 from croncord.domain.run import LogInfo, Run, RunFiles
 from croncord.errors import Malformed, NotFound, StoreError
-from croncord.frames import END, HEADER_BYTES, PAYLOAD_BYTES_MAX, STDOUT, encode_frame
-from croncord.ports import LogChunk, LogKey, ScriptOutputs
+from croncord.protocol.log_frames import END, HEADER_BYTES, PAYLOAD_BYTES_MAX, STDOUT, encode_frame
+from croncord.protocol.ports import LogChunk, LogKey, ScriptOutputs
 
 PART_BYTES_MAX: Final = 255
 """Of the name of a file or a directory, as most file systems have it."""

@@ -1,0 +1,1 @@
+"""Node configuration: settings, the configuration file and the node's identity."""

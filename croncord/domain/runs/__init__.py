@@ -1,0 +1,1 @@
+"""Runs: the run record, its life cycle, retry policy and outcome."""

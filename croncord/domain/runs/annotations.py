@@ -1,0 +1,95 @@
+"""Commands that a script prints on lines of their own. Pure.
+
+    ::progress 40            a number from 0 to 100; the last one counts
+    ::metric rows=1200       a name and a number; the last one of each name counts
+    ::notice text            an annotation for the run's page
+    ::output key=value       a value for downstream runs, see `croncord.protocol.script_outputs`
+
+An invalid output is recorded as rejected. Other lines that are invalid or exceed a limit are ignored,
+so a script cannot make its run record large. All lines remain in the log.
+"""
+
+import math
+import re
+from typing import Final
+
+import msgspec
+
+from croncord.domain.run import Messages
+from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Outputs
+
+NAMES_MAX: Final = 50
+"""How many metrics one run may have."""
+NOTICES_MAX: Final = 20
+"""The last of them are kept."""
+NOTICE_CHARACTERS_MAX: Final = 500
+
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f]+")
+
+
+class MessageReader:
+    """Collects the messages of one run from its log, in pieces of any size."""
+
+    def __init__(self) -> None:
+        self.messages = Messages()
+        """Progress, metrics and annotations so far."""
+        self._lines = CommandLines()
+        self._outputs = Outputs()
+
+    def feed(self, stream: int, data: bytes) -> None:
+        """Read the next piece of a stream."""
+        for line in self._lines.feed(stream, data):
+            self._read(line)
+
+    def end(self) -> Messages:
+        """Read the lines that lack a final newline, and return all messages."""
+        for line in self._lines.end():
+            self._read(line)
+        return msgspec.structs.replace(
+            self.messages, outputs=self._outputs.values, rejected_outputs=self._outputs.rejected
+        )
+
+    def _read(self, line: bytes) -> None:
+        self._outputs.read(line)
+        if len(line) <= LINE_BYTES_MAX:
+            self.messages = with_line(self.messages, line.decode(errors="replace")) or self.messages
+
+
+def with_line(messages: Messages, line: str) -> Messages | None:
+    """Return the messages with what a line adds; None when it is no message."""
+    word, _, rest = line.removeprefix("::").partition(" ")
+    rest = rest.strip()
+    if word == "progress":
+        return _with_progress(messages, rest)
+    if word == "metric":
+        return _with_metric(messages, rest)
+    if word == "notice" and rest:
+        notice = _CONTROL.sub(" ", rest)[:NOTICE_CHARACTERS_MAX]
+        kept = (*messages.notices, notice)[-NOTICES_MAX:]
+        return msgspec.structs.replace(messages, notices=kept)
+    return None
+
+
+def _with_progress(messages: Messages, text: str) -> Messages | None:
+    value = _number(text.removesuffix("%"))
+    if value is None or not 0 <= value <= 100:
+        return None
+    return msgspec.structs.replace(messages, progress=value)
+
+
+def _with_metric(messages: Messages, text: str) -> Messages | None:
+    name, _, number = text.partition("=")
+    value = _number(number)
+    is_full = name not in messages.metrics and len(messages.metrics) >= NAMES_MAX
+    if value is None or not _NAME.fullmatch(name) or is_full:
+        return None
+    return msgspec.structs.replace(messages, metrics={**messages.metrics, name: value})
+
+
+def _number(text: str) -> float | None:
+    try:
+        value = float(text)
+    except ValueError:
+        return None
+    return value if math.isfinite(value) else None

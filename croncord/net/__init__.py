@@ -1,0 +1,1 @@
+"""Networking: addresses, the outbound HTTP client, proxies and peer authentication."""

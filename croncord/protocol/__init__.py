@@ -1,0 +1,1 @@
+"""Interfaces between components, and the messages and formats that nodes exchange."""

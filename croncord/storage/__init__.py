@@ -1,0 +1,1 @@
+"""Storage primitives: LMDB environments, reserved disk space and file permissions."""
