@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
-from croncord.domain.credentials import User
+from croncord.domain.auth.credentials import User
 from croncord.raft.replica import RaftReplica
 from croncord.state.access_commands import PutUser
 from croncord.tls.certificate import Identity, TlsFiles

@@ -23,9 +23,9 @@ from functools import partial
 from pathlib import Path
 
 from croncord.clock import ManualClock
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from croncord.clock import SystemClock
-from croncord.domain.run import run_id
+from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.runner import ProcessRunner
 from croncord.protocol.ports import LaunchRequest, LogKey

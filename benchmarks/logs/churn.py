@@ -19,8 +19,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from croncord.clock import ManualClock
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore

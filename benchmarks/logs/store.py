@@ -22,8 +22,8 @@ sys.path[:0] = [str(Path(__file__).parents[2] / "tests" / "support")]
 
 from peer_server import Member  # noqa: E402 - from the tests' folder
 
-from croncord.domain.lifecycle import RunState, Trigger  # noqa: E402
-from croncord.domain.run import Run, run_id  # noqa: E402
+from croncord.domain.runs.lifecycle import RunState, Trigger  # noqa: E402
+from croncord.domain.runs.record import Run, run_id  # noqa: E402
 from croncord.logs.ledger import RunLedger  # noqa: E402
 from croncord.logs.log_store import LogStore  # noqa: E402
 from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402

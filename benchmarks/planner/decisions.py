@@ -22,8 +22,8 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec, Node
+from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.ledger import RunLedger
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts

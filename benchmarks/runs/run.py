@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from croncord.clock import SystemClock
-from croncord.domain.run import LogInfo, run_id
+from croncord.domain.runs.record import LogInfo, run_id
 from croncord.logs.log_store import LogStore
 from croncord.node import launcher
 from croncord.node.runner import ProcessRunner

@@ -14,8 +14,8 @@ from pathlib import Path
 from msgspec.structs import replace
 from sample_jobs import DAILY, VERSIONS, SampleJob
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.run import LogInfo, Run, milliseconds, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, milliseconds, run_id
 from croncord.logs.disk import Batch
 from croncord.logs.keys import LogRow, pack
 from croncord.logs.ledger import RunLedger

@@ -27,8 +27,8 @@ from sample_history import NODES, TERM, kept_runs, sample_run, write_history
 from sample_jobs import TEAMS, VERSIONS, sample_jobs
 
 import croncord
-from croncord.domain.credentials import Grant, User
-from croncord.domain.level import LEVEL
+from croncord.domain.auth.credentials import Grant, User
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.raft.installing import install
 from croncord.raft.snapshotfile import SnapshotMeta, read_snapshot, write_snapshot

@@ -30,9 +30,9 @@ from aiohttp import web
 
 from croncord.clock import SystemClock
 from croncord.daemon.audit_writer import AuditWriter
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, Node
-from croncord.domain.run import LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore

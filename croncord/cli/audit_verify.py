@@ -14,9 +14,9 @@ from croncord.cli.client import Client
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
 from croncord.cli.wire import path_of
-from croncord.domain.audit import AuditEntry
-from croncord.domain.audit_check import Anchor, ChainCheck, ChainReport, parse_anchor
-from croncord.domain.audit_json import parse_entry
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.json_format import parse_entry
+from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport, parse_anchor
 from croncord.errors import ConfigError, Unreachable
 from croncord.text.os_errors import os_error_text
 

@@ -15,7 +15,7 @@ from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.cli.wire import path_of
 from croncord.domain.backup_format import BackupReader, Header
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
 
 _QUIET_SECONDS: Final = 300

@@ -15,7 +15,7 @@ from pathlib import Path
 from yarl import URL
 
 from croncord.config.settings import default_data_dir, read_key_file
-from croncord.domain.public_address import path_before_ours
+from croncord.domain.public_url import path_before_ours
 from croncord.errors import ConfigError
 from croncord.net.addresses import HTTP_PORT, address_towards, is_loopback
 from croncord.net.proxies import Proxy, proxy_for

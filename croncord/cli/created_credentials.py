@@ -4,7 +4,7 @@ from croncord.cli import words
 from croncord.cli.client import Client
 from croncord.cli.output import note
 from croncord.cli.wire import path_of
-from croncord.domain.created_credentials import leftovers
+from croncord.domain.auth.offboarding import leftovers
 from croncord.errors import NotFound
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from croncord.cli.client import Client
 from croncord.cli.wire import path_of
-from croncord.domain.credentials import ANY_USER
+from croncord.domain.auth.credentials import ANY_USER
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
 

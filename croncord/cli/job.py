@@ -24,7 +24,7 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one
 from croncord.cli.run import add_run_filters, find_runs, say_runs
 from croncord.cli.wire import path_of
-from croncord.domain.job_fields import unusual
+from croncord.domain.jobs.field_table import unusual
 
 
 def add_parser(nouns: Nouns[Any]) -> None:

@@ -20,7 +20,7 @@ from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.cli.reach import may_edit
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
-from croncord.domain.job_schema import file_schema, job_schema
+from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden, Invalid
 from croncord.importing.plan import JobChange, in_saving_order, likely_renames, plan
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from croncord.cli import words
 from croncord.cli.job_fields import set_field
 from croncord.cli.parser import entries
-from croncord.domain.job_fields import FIELDS, JobField, Kind, value_of
+from croncord.domain.jobs.field_table import FIELDS, JobField, Kind, value_of
 from croncord.errors import FieldError, Invalid
 
 Job = Mapping[str, Any]

@@ -24,7 +24,7 @@ from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
-from croncord.domain.validation import READ_ONLY, read_job
+from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError
 from croncord.importing.job_texts import parse
 from croncord.text.files import read_text

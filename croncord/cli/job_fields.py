@@ -6,9 +6,9 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
-from croncord.domain.job_fields import FIELDS, JobField, Kind
+from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
+from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
-from croncord.domain.written_fields import dependency
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
 from croncord.text.parsing import pairs_in

@@ -18,8 +18,8 @@ import msgspec
 from croncord.cli import toml
 from croncord.cli.job_fields import read_script
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.domain.model import JobSpec, Parameter
-from croncord.domain.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
 from croncord.importing.job_texts import jobs_in, parse
 from croncord.text.files import pasted_signs, read_text

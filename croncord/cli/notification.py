@@ -13,8 +13,8 @@ from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret import read_value
 from croncord.cli.wire import path_of
-from croncord.domain.channel_kinds import KINDS
-from croncord.domain.notification import ChannelKind
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid
 
 _STATES = ("pending", "delivered", "dropped")

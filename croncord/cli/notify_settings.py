@@ -11,7 +11,7 @@ from croncord.cli.output import Column, say_json, say_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret import read_value
 from croncord.cli.wire import path_of
-from croncord.domain.notification import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
+from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.text.parsing import route_entries, routes_in
 

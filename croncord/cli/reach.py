@@ -6,7 +6,7 @@ from typing import Any, get_args
 import msgspec
 
 from croncord.cli.parser import entries
-from croncord.domain.credentials import Grant, Role
+from croncord.domain.auth.credentials import Grant, Role
 from croncord.errors import FieldError, Invalid
 
 

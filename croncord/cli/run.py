@@ -26,7 +26,7 @@ from croncord.cli.run_search import add_verb_search
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.cli.wait_for_run import wait_until_ended
 from croncord.cli.wire import path_of
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 
 _SHOWN = 30
 

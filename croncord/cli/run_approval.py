@@ -9,7 +9,7 @@ from croncord.cli.client import Client
 from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.cli.wire import path_of
-from croncord.domain.approval_text import input_lines
+from croncord.domain.runs.approval_text import input_lines
 
 
 def add_verbs_approval(verbs: Verbs[Any]) -> None:

@@ -7,7 +7,7 @@ import msgspec
 
 from croncord.cli.client import Client
 from croncord.cli.wire import path_of
-from croncord.domain.parameters import JSON_FIELD
+from croncord.domain.jobs.parameters import JSON_FIELD
 
 
 async def start(client: Client, path: str, body: dict[str, Any], *, job: str) -> Any:

@@ -7,7 +7,7 @@ from typing import Any
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
-from croncord.domain.preview import Preview, preview
+from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.schedule import POLICIES, instant_in
 
 _MOST = 1000

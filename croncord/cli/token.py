@@ -12,7 +12,7 @@ from croncord.cli.output import Column, note, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.cli.reach import add_reach_options, reach_fields, reach_words
 from croncord.cli.wire import path_of
-from croncord.domain.credentials import Scope
+from croncord.domain.auth.credentials import Scope
 from croncord.errors import Conflict, NotFound
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from croncord.cli.client import Client
 from croncord.cli.wire import path_of
-from croncord.domain.lifecycle import OPEN_STATES, RunState
-from croncord.domain.outcome import describe_states, worst_state
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.outcome import describe_states, worst_state
 
 OUTAGE_SECONDS = 60
 """How long a wait goes on while no node answers."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.credentials import Token
+from croncord.domain.auth.credentials import Token
 
 WEBHOOK_RATE_LIMIT: Final = 600
 PING_RATE_LIMIT: Final = 6000

@@ -17,11 +17,11 @@ from croncord.config.security_policy import (
     SecurityPolicy,
     is_host_pattern,
 )
-from croncord.domain.credentials import Role
+from croncord.domain.auth.credentials import Role
+from croncord.domain.auth.group_roles import GroupRole, parse_group_role
 from croncord.domain.fields import field_types, wrong_fields
-from croncord.domain.group_roles import GroupRole, parse_group_role
 from croncord.domain.model import LogLevel, Name, NodeRole
-from croncord.domain.public_address import wrong_public_url
+from croncord.domain.public_url import wrong_public_url
 from croncord.errors import ConfigError, Invalid
 from croncord.net.addresses import (
     HTTP_PORT,

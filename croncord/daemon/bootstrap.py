@@ -19,8 +19,8 @@ from croncord import __version__
 from croncord.clock import Clock, to_milliseconds
 from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.data_dir import DataDir, write_private
-from croncord.domain.credentials import Token
-from croncord.domain.level import LEVEL
+from croncord.domain.auth.credentials import Token
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node, NodeRole
 from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked

@@ -25,8 +25,8 @@ import msgspec
 
 from croncord.config.node_identity import KnownPlace, NodeIdentity, unknown_place
 from croncord.config.settings import Settings, read_secret
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Node, NodeRole
-from croncord.domain.preview import iso_utc
 from croncord.errors import ConfigError, NodeRemoved, StoreError
 from croncord.protocol.worker import OwnKey
 from croncord.text.os_errors import os_error_text

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from croncord.clock.pacing import paced
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.ledger import RunLedger
 from croncord.state.commands import AnyCommand

@@ -10,7 +10,7 @@ import msgspec
 from yarl import URL
 
 from croncord.clock import Clock
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import ConfigError, CronCordError, StartBlocked, Unreachable
 from croncord.net.addresses import HTTP_PORT
 from croncord.protocol.join import JoinAnswer, JoinRequest

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, CronCordError
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger

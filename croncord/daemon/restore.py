@@ -29,7 +29,7 @@ from croncord.daemon.ownership import checked_place_of, service_user
 from croncord.daemon.rejoining import join_token_commands, own_settings
 from croncord.daemon.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.daemon.unpack import Unpacking, check_backup, clean, open_backup, used_parts
-from croncord.domain.audit import AuditEntry
+from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL

@@ -22,7 +22,7 @@ from croncord.daemon.data_dir import DataDir, start_anew
 from croncord.daemon.first_process import start_as_child
 from croncord.daemon.ownership import check_not_started_by_root, checked_place_of
 from croncord.daemon.service_manager import ServiceManager
-from croncord.domain.credentials import Role
+from croncord.domain.auth.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.own_process import raise_open_files

@@ -10,9 +10,9 @@ from typing import BinaryIO, Final
 import msgspec
 
 from croncord.daemon.data_dir import RESTORING
-from croncord.domain.audit import AuditEntry
+from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPiece, read_backup
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger

@@ -28,7 +28,7 @@ from croncord.daemon.data_dir import DataDir, cluster_secret, removal_of, start_
 from croncord.daemon.log_level import LevelInForce
 from croncord.daemon.service_manager import ServiceManager
 from croncord.daemon.watchdog import Watchdog
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.node.agent import Agent

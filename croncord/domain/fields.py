@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import inspect
 
-from croncord.domain.credentials import NODE_LABEL_PATTERN
+from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
 from croncord.domain.model import (
     DATE_PATTERN,
     IONICE_PATTERN,
@@ -26,7 +26,7 @@ from croncord.domain.model import (
     TIMES_PATTERN,
     UMASK_PATTERN,
 )
-from croncord.domain.notification import ADDRESS_PATTERN, CHANNEL_PATTERN
+from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
 
 S = TypeVar("S", bound=msgspec.Struct)

@@ -2,7 +2,7 @@
 """The values that the cluster agrees on: jobs, runs, nodes. Frozen; changed by replacement.
 
 The field names are those of the API; msgspec checks types and refuses unknown fields. Rules that a
-type cannot say (a schedule that parses, a zone that exists) are in `croncord.domain.validation`.
+type cannot say (a schedule that parses, a zone that exists) are in `croncord.domain.jobs.validation`.
 Instants are aware UTC with millisecond resolution.
 """
 
@@ -13,8 +13,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.level import since
-from croncord.domain.notification import Notify
+from croncord.domain.feature_level import since
+from croncord.domain.notifications.model import Notify
 
 SCRIPT_BYTES_MAX = 1024 * 1024
 MEGABYTE = 1024 * 1024
@@ -26,7 +26,7 @@ Label = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=r"^[^\
 Variable = Annotated[str, msgspec.Meta(max_length=128, pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")]
 LOCK_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9_.-]*(:[1-9][0-9]{0,3})?$"
 Lock = Annotated[str, msgspec.Meta(max_length=128, pattern=LOCK_PATTERN)]
-"""`name` for one run at a time, `name:3` for three; see `croncord.domain.locks`."""
+"""`name` for one run at a time, `name:3` for three; see `croncord.domain.jobs.locks`."""
 UMASK_PATTERN = r"^0?[0-7]{3}$"
 Umask = Annotated[str, msgspec.Meta(max_length=4, pattern=UMASK_PATTERN)]
 IONICE_PATTERN = r"^(none|idle|best-effort:[0-7])$"
@@ -276,7 +276,7 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """Without a success for so long, somebody is told that it is late. Times in which its schedule and
     calendars let nothing run do not count."""
     must_end_by: Annotated[str, msgspec.Meta(max_length=64), since(2)] = ""
-    """`06:30` on the clock of the job's zone, or `2h` after a run was due; see `croncord.domain.deadline`."""
+    """`06:30` on the clock of the job's zone, or `2h` after a run was due; see `croncord.domain.notifications.sla_deadline`."""
     origin: Annotated[Origin, since(2)] = Origin()
     parameters: Annotated[
         Annotated[tuple[Parameter, ...], msgspec.Meta(max_length=30)], since(2)

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from croncord.crontab import Assignment, Entry, Line, Refusal, describe, job_fields, read_crontab
+from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
-from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import Invalid
 from croncord.importing.crontab_origin import Crontab, Home, origin_of
 from croncord.importing.pam_settings import PamSettings

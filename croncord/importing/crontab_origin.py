@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from croncord.crontab import Cron, Entry, Line, read_crontab
 from croncord.crontab.names import stem_of
+from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
 from croncord.domain.model import JobSpec, Origin, script_sha256
-from croncord.domain.validation import READ_ONLY, read_job_without_patterns
 
 UNNAMED: Final = "crontab"
 """What one is called that came through a pipe, and its place if nobody says whose it is."""

@@ -6,10 +6,10 @@ from datetime import datetime
 from itertools import islice
 from typing import Any, Final, Protocol, TypeVar
 
-from croncord.domain.dependency_order import upstream_first
+from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
-from croncord.domain.ticks import ticks_after
-from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import Invalid
 from croncord.importing.crontab_origin import digest_of, is_imported
 from croncord.importing.found import Found

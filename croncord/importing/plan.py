@@ -7,10 +7,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from croncord.domain.dependency_order import upstream_first
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.jobs.validation import READ_ONLY, composed, read_job_without_patterns
 from croncord.domain.model import JobSpec, script_sha256
-from croncord.domain.validation import READ_ONLY, composed, read_job_without_patterns
 from croncord.errors import FieldError, Invalid
 
 ChangeKind = Literal["create", "update", "delete", "unchanged"]

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError, NotFound
 from croncord.logs.copying import Reach
 from croncord.logs.tally import is_same_output

@@ -8,9 +8,9 @@ from datetime import timedelta
 from typing import Final, Protocol
 
 from croncord.clock import Clock
-from croncord.domain.audit import KEPT_DAYS, AuditEntry
-from croncord.domain.audit_chain import ChainHead
-from croncord.domain.audit_check import defect
+from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry
+from croncord.domain.audit.hash_chain import ChainHead
+from croncord.domain.audit.verification import defect
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.backfill_from_peers import Filler
 

@@ -18,8 +18,8 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.audit import KEPT_DAYS, AuditEntry, AuditFilter
-from croncord.domain.run import milliseconds
+from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import FieldError, Invalid, StoreError
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from itertools import islice
 from typing import Final
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
 from croncord.logs.copying import Reach, Wish
 from croncord.logs.disk import INLINE_BYTES_MAX

@@ -3,7 +3,7 @@
 The leader names a run's replica set when it assigns the run. A member that is not the executing node
 follows the log while the run is running. When the run has ended, each member of the replica set fetches
 what it lacks until its copy has the committed digest. A member that was removed is replaced by the next
-node in the order of the run's hash; see `croncord.domain.policy`.
+node in the order of the run's hash; see `croncord.domain.runs.policy`.
 
 This module reacts to commands and to damage as they occur. `croncord.logs.survey` finds what that misses.
 """
@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple, Protocol
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.policy import keepers
-from croncord.domain.run import LogInfo, Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.record import LogInfo, Run
 from croncord.protocol.ports import Ledger, LogKey, LogStatus
 from croncord.state.commands import (
     AnyCommand,

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
 from croncord.logs.local import LocalLogs
 from croncord.logs.reading import closing, framed_prefix_sha256

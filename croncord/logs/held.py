@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.logs.blocks import DAMAGED_HINT, DamagedError
 from croncord.logs.chunks import Position, from_frame
 from croncord.logs.disk import Disk, unpack_inline

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain import model
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.blocks import DamagedError
 from croncord.logs.ledger_counts import FAILURES, ROWS, job_counts
 from croncord.logs.ledger_rows import PAIR, index_prefix, stored_bytes, unpack_run

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import FieldError, Invalid
 from croncord.logs.blocks import DamagedError
 from croncord.protocol.ports import LogKey

@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.run import Run
-from croncord.domain.run_summary import RunSummary
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary
 from croncord.errors import FieldError, Invalid
 from croncord.logs.blocks import DamagedError
 from croncord.logs.day_store import DayStore

@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.logs.blocks import DamagedError
 from croncord.logs.keys import with_check, without_check
 from croncord.logs.ledger_rows import (

@@ -10,8 +10,8 @@ from itertools import groupby
 from typing import Final, Protocol
 
 from croncord.clock import Clock
-from croncord.domain.lifecycle import RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
 from croncord.logs.backfill_from_peers import Filler
 from croncord.logs.ledger import RunLedger

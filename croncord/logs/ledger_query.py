@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.blocks import DamagedError
 from croncord.logs.ledger_counts import ROWS
 from croncord.logs.ledger_rows import (

@@ -12,8 +12,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState
-from croncord.domain.run import Run, milliseconds
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState
+from croncord.domain.runs.record import Run, milliseconds
 from croncord.logs.blocks import DamagedError
 from croncord.logs.keys import day_of, with_check, without_check
 from croncord.logs.keys import pack_run as _pack_id

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, NotFound, StoreError
 from croncord.logs.blocks import DAMAGED_HINT, DamagedError
 from croncord.logs.budget import Budget

@@ -5,7 +5,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Literal
 
-from croncord.domain.run import LogInfo, milliseconds
+from croncord.domain.runs.record import LogInfo, milliseconds
 from croncord.errors import CronCordError, FieldError, Invalid, NotFound, StoreError, Unreachable
 from croncord.logs.absence import Locator, Query
 from croncord.logs.blocks import DAMAGED_HINT

@@ -3,7 +3,7 @@
 This is BookKeeper's ledger recovery. Every member of the replica set that answers is *fenced*: it
 takes nothing more from the writer, durably, and says how long its copy is and what its digest is. Every
 copy is a prefix of what the writer had, so the longest one is it; nothing that was confirmed is
-missing once enough members have answered (`croncord.domain.policy`). Then `CloseLogs` names size and
+missing once enough members have answered (`croncord.domain.runs.policy`). Then `CloseLogs` names size and
 digest, which is a compare-and-swap: of two leaders that do this at once the first one wins, and the
 copies follow what was agreed.
 
@@ -19,8 +19,8 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.policy import recovery_quorum
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.policy import recovery_quorum
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.logs.local import LocalLogs
 from croncord.protocol.ports import LogKey, LogStatus, Peers

@@ -8,8 +8,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from croncord.domain.run import Run
-from croncord.domain.run_summary import RunSummary, summary_of
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary, summary_of
 
 JOBS_MAX: Final = 300
 """Five pages of jobs, some 4 MB."""

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.run import LogInfo, Run
+from croncord.domain.runs.record import LogInfo, Run
 from croncord.errors import CronCordError
 from croncord.logs.copies import Follower
 from croncord.logs.local import LocalLogs

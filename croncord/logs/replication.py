@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.logs.bundles import Bundles
 from croncord.logs.copying import Copying, Reach, Wish
 from croncord.logs.local import LocalLogs

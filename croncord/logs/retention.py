@@ -23,7 +23,7 @@ from croncord.clock import Clock
 from croncord.clock.pacing import paced
 from croncord.domain import model
 from croncord.domain.model import Job
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.budget import EARLY
 from croncord.logs.job_limits import Keep

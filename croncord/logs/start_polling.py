@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
 from croncord.logs.copying import Reach, Wish
 from croncord.protocol.ports import LogKey, LogStatus

@@ -8,8 +8,8 @@ from itertools import islice, takewhile
 from typing import Final
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.lifecycle import OPEN_STATES, RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.record import Run
 from croncord.logs.ledger_rows import PAIR, first_id, index_prefix
 from croncord.logs.store import Store
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.absence import Locator, Query
 from croncord.logs.copies import CopyKeeper, Need

@@ -11,10 +11,10 @@ from typing import Final
 
 from croncord.clock import Clock
 from croncord.clock.pacing import checkpoint
-from croncord.domain.lifecycle import RunState, Trigger
+from croncord.domain.jobs.scheduled_times import tick_run_id
 from croncord.domain.model import Job, SetBack
-from croncord.domain.run import Run
-from croncord.domain.ticks import tick_run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.ledger import RunLedger
 from croncord.protocol.ports import RunFilter

@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Sequence
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.protocol.log_frames import END, Frame, gap_bytes
 
 

@@ -21,9 +21,9 @@ from datetime import datetime, timedelta
 from typing import Any, Final
 
 from croncord.clock import Clock
-from croncord.domain import start_window
-from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Run
+from croncord.domain.runs import start_window
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, CronCordError, NotFound, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.result_queue import ResultQueue, result_of, unstarted

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.run import Run, milliseconds
+from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.member_link import MemberLink, Route, connect
 from croncord.node.worker_credentials import WorkerCredentials

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from croncord.clock import Clock
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import PARAMETER_SEAL, Run
+from croncord.domain.runs.record import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.parameter_check import ParameterCheck, needs_check
 from croncord.node.upstream_inputs import UpstreamInputs, cause_variables

@@ -19,7 +19,7 @@ from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.run import NO_FILES, LogInfo, RunFiles
+from croncord.domain.runs.record import NO_FILES, LogInfo, RunFiles
 from croncord.errors import CronCordError, StoreError
 from croncord.node import rundir
 from croncord.node.kill import boot_id

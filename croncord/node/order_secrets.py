@@ -9,7 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.model import Job
-from croncord.domain.run import NOTHING_INHERITED, PARAMETER_SEAL, GivenSecret, Messages, Run
+from croncord.domain.runs.record import (
+    NOTHING_INHERITED,
+    PARAMETER_SEAL,
+    GivenSecret,
+    Messages,
+    Run,
+)
 from croncord.errors import StoreError
 from croncord.node.sealed_outputs import output_label, withheld_unless_for
 from croncord.node.vault import SecretVault

@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.node import rundir
 from croncord.node.cgroup import Cgroup, group_of
 from croncord.node.kill import Ending, Process, boot_id, find_processes, marks_of, send

@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Final, Literal, TypeVar
 
-from croncord.domain.run import FILES_FROM, LogInfo
+from croncord.domain.runs.record import FILES_FROM, LogInfo
 from croncord.errors import CronCordError, Forbidden, Unreachable
 from croncord.node.attachment import Attachment
 from croncord.node.member_link import MemberLink

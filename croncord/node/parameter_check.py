@@ -8,10 +8,10 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from croncord.domain.lifecycle import Trigger
+from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import JobSpec, Parameter
-from croncord.domain.parameters import read_value
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import Run
 from croncord.text.regex_process import run_tasks
 
 _PROCESSES_MAX: Final = 2

@@ -11,10 +11,10 @@ from yarl import URL
 
 from croncord.clock import Clock
 from croncord.clock.cluster import ClockReading
-from croncord.domain.audit import AuditEntry
-from croncord.domain.audit_check import Anchor, ChainReport
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
-from croncord.domain.run import Run, milliseconds
+from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import (
     Conflict,
     CronCordError,

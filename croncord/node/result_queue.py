@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
 from croncord.node.sealed_outputs import sealed_messages
 from croncord.protocol.ports import LogKey, ProcessEnd, Vault

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from croncord.clock import Clock
-from croncord.domain.run import Run, milliseconds
+from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.node import order, rundir, upstream_files
 from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot

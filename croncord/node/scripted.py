@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.run import LogInfo, Run
+from croncord.domain.runs.record import LogInfo, Run
 from croncord.errors import Conflict, NotFound
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
 from croncord.protocol.ports import (

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from croncord.domain.run import Messages, Run
+from croncord.domain.runs.record import Messages, Run
 from croncord.errors import StoreError
 from croncord.node.output_record import MASKED
 from croncord.protocol.ports import ProcessEnd, Vault

@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain import start_window
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
-from croncord.domain.run import Run
+from croncord.domain.runs import start_window
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, StoreError
 from croncord.node.agent_journal import AgentJournal, Note
 from croncord.node.inputs import Inputs, InputSource, NotStarted, attempt_environment

@@ -18,8 +18,8 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from croncord.domain.run import LogInfo, Messages, milliseconds
 from croncord.domain.runs.annotations import MessageReader
+from croncord.domain.runs.record import LogInfo, Messages, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node import orphaned_attempt, rundir
 from croncord.node.left_files import keep_files

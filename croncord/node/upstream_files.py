@@ -8,7 +8,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.protocol.artifacts import Listing, StoredFiles, name_of_directory
 from croncord.protocol.ports import LogKey, ScriptOutputs, UpstreamFiles
 

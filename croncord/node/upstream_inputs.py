@@ -5,9 +5,9 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.node.sealed_outputs import TrueOutputs, true_outputs
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState

@@ -8,8 +8,8 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.model import Job
-from croncord.domain.notification import Kind, Notice, Watch
-from croncord.domain.notify_rules import kinds_of
+from croncord.domain.notifications.model import Kind, Notice, Watch
+from croncord.domain.notifications.routing import kinds_of
 from croncord.state.calendars_apply import ALERT_AFTER_FAILURES
 from croncord.state.state import ClusterState
 

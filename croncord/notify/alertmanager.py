@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.notification import Channel, Delivery, Notice
-from croncord.domain.notification_text import circumstances, headline, link_to, output
-from croncord.domain.notify_rules import channels_of
+from croncord.domain.notifications.model import Channel, Delivery, Notice
+from croncord.domain.notifications.routing import channels_of
+from croncord.domain.notifications.text import circumstances, headline, link_to, output
 from croncord.errors import CronCordError
 from croncord.notify.active_alerts import (
     Labels,

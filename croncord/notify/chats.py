@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
 
-from croncord.domain.notification import Notice
-from croncord.domain.notification_text import (
+from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.text import (
     calls_nobody,
     circumstances,
     headline,

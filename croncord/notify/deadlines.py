@@ -10,14 +10,14 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.deadline import deadline
-from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job
-from croncord.domain.notification import Unmet, Watch
-from croncord.domain.notify_rules import is_news
-from croncord.domain.run import Run
-from croncord.domain.run_history import span
-from croncord.domain.unusual import seconds_of
+from croncord.domain.notifications.anomalies import seconds_of
+from croncord.domain.notifications.model import Unmet, Watch
+from croncord.domain.notifications.routing import is_news
+from croncord.domain.notifications.sla_deadline import deadline
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.state.deadlines import has_deadline, has_success, required_after
 from croncord.state.notify_commands import Deadline, MissedDeadline

@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.scheduled_times import first_tick, pace, ticks_after
 from croncord.domain.model import Calendar, Job
-from croncord.domain.ticks import first_tick, pace, ticks_after
 from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)

@@ -3,7 +3,7 @@
 from typing import Any, Final
 from urllib.parse import quote
 
-from croncord.domain.notification_text import circumstances, headline, output
+from croncord.domain.notifications.text import circumstances, headline, output
 from croncord.notify.chats import Address, Told, id_in, without_tags
 from croncord.notify.webhook import Answer, Receipt, post_json
 

@@ -9,9 +9,9 @@ from typing import Final
 
 import idna
 
-from croncord.domain.notification import Delivery, Smtp
-from croncord.domain.notification_text import headline, link_to, text
-from croncord.domain.notify_rules import UNCONFIRMED_MAX
+from croncord.domain.notifications.model import Delivery, Smtp
+from croncord.domain.notifications.routing import UNCONFIRMED_MAX
+from croncord.domain.notifications.text import headline, link_to, text
 from croncord.net.http_client import mail_address_error
 from croncord.notify.mail_oauth import AccessTokens
 from croncord.notify.smtp import Rejection, Session, SmtpError

@@ -8,7 +8,7 @@ from urllib.parse import urlencode, urlsplit
 import aiohttp
 import msgspec
 
-from croncord.domain.notification import SmtpOAuth
+from croncord.domain.notifications.model import SmtpOAuth
 from croncord.net import http_client
 from croncord.notify.webhook import TIMEOUT_SECONDS, DeliveryError
 

@@ -12,9 +12,14 @@ from datetime import datetime
 from itertools import islice
 
 from croncord.clock import Clock
-from croncord.domain.channel_kinds import KINDS
-from croncord.domain.notification import Channel, Delivery, Watch
-from croncord.domain.notify_rules import LONGEST_DELAY_SECONDS, is_overdue, next_try, takes_too_long
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import Channel, Delivery, Watch
+from croncord.domain.notifications.routing import (
+    LONGEST_DELAY_SECONDS,
+    is_overdue,
+    next_try,
+    takes_too_long,
+)
 from croncord.errors import CronCordError, NoLeader
 from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations

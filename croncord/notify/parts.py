@@ -5,7 +5,7 @@ from typing import Any
 
 from croncord.clock import Clock
 from croncord.config.settings import Settings
-from croncord.domain.notification import Channel, Delivery
+from croncord.domain.notifications.model import Channel, Delivery
 from croncord.notify.alertmanager import Alertmanagers
 from croncord.notify.heartbeat import Heartbeat
 from croncord.notify.notifier import Notifier

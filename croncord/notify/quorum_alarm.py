@@ -12,9 +12,9 @@ from collections import deque
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.notification import Delivery, Kind, Notice
-from croncord.domain.notify_rules import UNCONFIRMED_MAX, next_try
-from croncord.domain.run import run_id
+from croncord.domain.notifications.model import Delivery, Kind, Notice
+from croncord.domain.notifications.routing import UNCONFIRMED_MAX, next_try
+from croncord.domain.runs.record import run_id
 from croncord.notify.notifier import Send
 from croncord.notify.webhook import DeliveryError
 from croncord.state.port import Replica

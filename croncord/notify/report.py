@@ -11,11 +11,11 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.job_result import TROUBLES
-from croncord.domain.lifecycle import RunState
-from croncord.domain.notification import WEEKDAYS, ReportPlan
-from croncord.domain.run import Run
-from croncord.domain.run_history import span
+from croncord.domain.jobs.result import TROUBLES
+from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.schedule.zones import zone_info

@@ -7,8 +7,9 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.channel_kinds import KINDS
-from croncord.domain.notification import (
+from croncord.domain.notifications.body_template import filled
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     HEARTBEAT_SEAL,
     SMTP_SEAL,
@@ -17,8 +18,7 @@ from croncord.domain.notification import (
     Delivery,
     Smtp,
 )
-from croncord.domain.notification_text import link_to, payload
-from croncord.domain.webhook_body import filled
+from croncord.domain.notifications.text import link_to, payload
 from croncord.errors import StoreError
 from croncord.notify import chats, incidents, webhook
 from croncord.notify.chats import Address, Told

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeVar
 import aiosmtplib
 from aiosmtplib import SMTPStatus
 
-from croncord.domain.notification import DEFAULT_SMTP_PORTS, Smtp
+from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, Smtp
 from croncord.net.http_client import tls_context, tls_error_text
 from croncord.text.os_errors import os_error_text
 

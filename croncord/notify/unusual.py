@@ -11,9 +11,16 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run
-from croncord.domain.unusual import ENOUGH, HISTORY, SECONDS, alike, find, seconds_of
+from croncord.domain.notifications.anomalies import (
+    ENOUGH,
+    HISTORY,
+    SECONDS,
+    alike,
+    find,
+    seconds_of,
+)
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.state.commands import AnyCommand

@@ -7,7 +7,7 @@ from urllib.parse import urlencode, urlsplit
 import aiohttp
 import msgspec
 
-from croncord.domain.identity_provider import ProviderFailed
+from croncord.domain.auth.identity_provider import ProviderFailed
 from croncord.net.addresses import is_private_way
 from croncord.net.http_client import CallError, call, read_body
 

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from croncord.config.settings import Settings
-from croncord.domain.credentials import Account
-from croncord.domain.group_roles import reach_of
-from croncord.domain.identity_provider import Person
+from croncord.domain.auth.credentials import Account
+from croncord.domain.auth.group_roles import reach_of
+from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Forbidden
 
 _NAME_CLAIMS = ("preferred_username", "email")

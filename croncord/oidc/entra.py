@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.identity_provider import ProviderFailed
+from croncord.domain.auth.identity_provider import ProviderFailed
 from croncord.oidc.calls import ask
 
 _HINT: Final = (

@@ -10,7 +10,7 @@ from yarl import URL
 
 from croncord.clock import Clock
 from croncord.config.settings import Settings, read_secret
-from croncord.domain.identity_provider import AuthRequest, Person, ProviderFailed
+from croncord.domain.auth.identity_provider import AuthRequest, Person, ProviderFailed
 from croncord.oidc.calls import ask, require_private
 from croncord.oidc.claims import is_complete, person_from
 from croncord.oidc.entra import all_groups, has_too_many_groups
@@ -50,7 +50,7 @@ class _Tokens(msgspec.Struct):
 
 
 class OidcProvider:
-    """Signs people in for `croncord.domain.identity_provider.IdentityProvider`."""
+    """Signs people in for `croncord.domain.auth.identity_provider.IdentityProvider`."""
 
     def __init__(self, settings: Settings, clock: Clock) -> None:
         """Take the settings `oidc_…`. Raises ConfigError when the client's secret cannot be read."""

@@ -12,7 +12,7 @@ from typing import Final, cast
 
 import msgspec
 
-from croncord.domain.run import LogInfo, Run, RunFiles
+from croncord.domain.runs.record import LogInfo, Run, RunFiles
 from croncord.errors import Malformed, NotFound, StoreError
 from croncord.protocol.log_frames import END, HEADER_BYTES, PAYLOAD_BYTES_MAX, STDOUT, encode_frame
 from croncord.protocol.ports import LogChunk, LogKey, ScriptOutputs

@@ -1,7 +1,7 @@
 """The sockets in the wall: what one part needs from another, without knowing which part it is.
 
 The port of the agreed state is in `croncord.state.port`, that of who signs people in for us in
-`croncord.domain.identity_provider`. Everything is called on the event loop's
+`croncord.domain.auth.identity_provider`. Everything is called on the event loop's
 thread.
 """
 
@@ -14,11 +14,11 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.audit_check import Anchor, ChainReport
+from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
-from croncord.domain.run import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
-from croncord.domain.run_summary import RunSummary
+from croncord.domain.runs.record import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.summary import RunSummary
 from croncord.protocol.vitals import NodeReport, Vitals
 
 # --- output ---------------------------------------------------------------------------------------

@@ -20,9 +20,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.credentials import Secret
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import Job, Node
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.errors import (
     Conflict,
     CronCordError,

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.state.apply import apply
 from croncord.state.audit import audit_entry

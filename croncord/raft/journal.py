@@ -24,7 +24,7 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import StoreError
 from croncord.raft.entrylog import Entry, EntryLog
 from croncord.raft.patience import DiskPatience

@@ -1,15 +1,22 @@
-"""Decides how long a scheduled run waits for the run before it; see `croncord.domain.deferral`. Pure."""
+"""Decides how long a scheduled run waits for the run before it; see `croncord.domain.runs.deferral`. Pure."""
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.deferral import ScriptTime, Skip, overlap_with, ready_at, script_time, skip_for
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
-from croncord.domain.start_window import LATE_AFTER_SECONDS
+from croncord.domain.runs.deferral import (
+    ScriptTime,
+    Skip,
+    overlap_with,
+    ready_at,
+    script_time,
+    skip_for,
+)
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.start_window import LATE_AFTER_SECONDS
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.commands import ConcludeRuns, Conclusion

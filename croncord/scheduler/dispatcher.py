@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from croncord.clock.cluster import ClusterClock
-from croncord.domain.level import needed_level
+from croncord.domain.feature_level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.node_reports import NodeReports
 from croncord.scheduler.early_claims import early_claims

@@ -7,8 +7,8 @@ second cannot afford them.
 from collections import defaultdict
 from collections.abc import Iterator
 
-from croncord.domain.deferral import is_scheduled
 from croncord.domain.model import Job
+from croncord.domain.runs.deferral import is_scheduled
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.commands import AnyCommand, AssignRuns, Claim, ClaimRuns, DecideTicks
 from croncord.state.state import ClusterState

@@ -7,9 +7,9 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Node
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.commands import RemoveNode

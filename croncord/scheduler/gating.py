@@ -1,4 +1,4 @@
-"""Applies the pause, calendar and date columns of `croncord.domain.gates` to a run that is due. Pure.
+"""Applies the pause, calendar and date columns of `croncord.domain.runs.gates` to a run that is due. Pure.
 
 Calendars need time zone data, which can differ between nodes, so the leader evaluates them.
 """
@@ -6,9 +6,9 @@ Calendars need time zone data, which can differ between nodes, so the leader eva
 from datetime import datetime
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.gates import Gates, outside_dates, stopping_pause
-from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Job
+from croncord.domain.runs.gates import Gates, outside_dates, stopping_pause
+from croncord.domain.runs.lifecycle import Reason
 from croncord.state.state import ClusterState
 
 

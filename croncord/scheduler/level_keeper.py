@@ -6,7 +6,7 @@ import logging
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError
 from croncord.state.commands import AnyCommand, PutNode, PutView, RaiseLevel, RemoveNode
 from croncord.state.level_apply import next_level

@@ -6,7 +6,7 @@ cannot block each other for ever. A run that waits keeps later ones from overtak
 
 from collections.abc import Sequence
 
-from croncord.domain.locks import name_and_places
+from croncord.domain.jobs.locks import name_and_places
 from croncord.state.state import ClusterState
 
 

@@ -8,10 +8,10 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, Trigger
+from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, Misfire
-from croncord.domain.run import Run
-from croncord.domain.ticks import ticks_after
+from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.record import Run
 from croncord.logs.job_limits import Keep
 
 _ROWS_MOST: Final = 5000

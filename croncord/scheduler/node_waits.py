@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.state.run_queues import Line, LineKey, Needs, Position, queue_order
 from croncord.state.state import ClusterState
 

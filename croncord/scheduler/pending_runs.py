@@ -2,13 +2,13 @@
 
 from datetime import datetime, timedelta
 
-from croncord.domain import start_window
-from croncord.domain.gates import gates_of, queues
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
-from croncord.domain.outcome import event_order
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
+from croncord.domain.runs import start_window
+from croncord.domain.runs.gates import gates_of, queues
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.outcome import event_order
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.gating import skip_cause

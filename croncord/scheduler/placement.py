@@ -10,10 +10,10 @@ from types import MappingProxyType
 
 import msgspec
 
-from croncord.domain.eligibility import accepts, exclusions
-from croncord.domain.lifecycle import Reason
+from croncord.domain.jobs.eligibility import accepts, exclusions
 from croncord.domain.model import Job, Node
-from croncord.domain.policy import choose_node, choose_replicas, matches, spread_loads
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.policy import choose_node, choose_replicas, matches, spread_loads
 from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import is_worker, members_of
@@ -95,7 +95,7 @@ class Placer:
         return exclusions(job.spec.target, tags_of(self._state, job), nodes)
 
     def is_leaving(self, node: Node) -> bool:
-        """Return `croncord.domain.eligibility.is_leaving` as it will be after this plan."""
+        """Return `croncord.domain.jobs.eligibility.is_leaving` as it will be after this plan."""
         return bool(node.ephemeral_seconds) and (node.draining or node.name in self._silent)
 
     def is_up(self, name: str) -> bool:

@@ -10,8 +10,8 @@ from datetime import datetime
 from heapq import heappop, heappush
 from itertools import count, takewhile
 
-from croncord.domain.locks import name_and_places
-from croncord.domain.run import Run
+from croncord.domain.jobs.locks import name_and_places
+from croncord.domain.runs.record import Run
 from croncord.scheduler.node_waits import NodeWaitClock
 from croncord.state.run_queues import Line, Needs, Position, may_be_skipped, queue_order
 from croncord.state.state import ClusterState

@@ -6,8 +6,8 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
+from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
-from croncord.domain.ticks import ticks_after
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.clock_apply import counts_wrong, is_ahead

@@ -12,13 +12,18 @@ from itertools import chain, islice, takewhile
 import msgspec
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.deferral import Skip, is_scheduled
-from croncord.domain.gates import GATES, Source, gates_of
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.scheduled_times import (
+    due_at,
+    scheduled_values,
+    tick_run_id,
+    undecided_ticks,
+)
 from croncord.domain.model import Job, Node
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
-from croncord.domain.ticks import due_at, scheduled_values, tick_run_id, undecided_ticks
+from croncord.domain.runs.deferral import Skip, is_scheduled
+from croncord.domain.runs.gates import GATES, Source, gates_of
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
 from croncord.scheduler.gating import skip_cause

@@ -13,12 +13,12 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import Link, Role, Token, User
+from croncord.domain.auth.credentials import Link, Role, Token, User
+from croncord.domain.auth.identity_provider import Person
 from croncord.domain.fields import read_fields
-from croncord.domain.identity_provider import Person
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Value
-from croncord.domain.preview import iso_utc
-from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
 from croncord.service.audit_events import AuditEvents
 from croncord.service.caller import Caller

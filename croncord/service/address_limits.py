@@ -5,7 +5,7 @@ import math
 from typing import Final
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import AddressPurpose, JobAddress
+from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.errors import CronCordError
 from croncord.service.state_client import StateClient
 from croncord.service.throttle import Throttled, TokenBuckets

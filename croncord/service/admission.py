@@ -7,10 +7,10 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord import __version__
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import name_errors
 from croncord.domain.model import Node, NodeRole
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import milliseconds
-from croncord.domain.validation import name_errors
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import (
     ConfigError,
     Conflict,

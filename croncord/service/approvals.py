@@ -1,7 +1,7 @@
 """Runs that wait for a second person: who may approve or refuse them, and doing so."""
 
-from croncord.domain.credentials import Scope
-from croncord.domain.run import Run
+from croncord.domain.auth.credentials import Scope
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id

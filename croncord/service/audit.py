@@ -7,8 +7,8 @@ is limited to some jobs also without the reasons of refusals, which may name oth
 from collections.abc import AsyncGenerator
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.audit_json import DONE, entry_json
+from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.audit.json_format import DONE, entry_json
 from croncord.protocol.ports import AuditTrail
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Sequence
 import msgspec
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.audit_check import Anchor, ChainCheck, ChainReport
+from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.protocol.ports import AuditTrail, Peers
 from croncord.service.caller import Caller

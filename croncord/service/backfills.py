@@ -6,9 +6,9 @@ from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
 from croncord.domain.fields import utc_milliseconds, write_fields
-from croncord.domain.lifecycle import RunState
-from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import scheduled_values, ticks_after
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.service.caller import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused

@@ -16,11 +16,11 @@ from collections.abc import AsyncIterator, Iterator
 import msgspec
 
 from croncord import __version__
-from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.audit_chain import ChainHead
+from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiece
 from croncord.domain.model import Value
-from croncord.domain.run import FILES_FROM, Run, milliseconds
+from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
 from croncord.protocol.ports import AuditTrail, Ledger, LogKey, Peers, RunFilter, RunLogs
 from croncord.service.caller import Caller

@@ -13,7 +13,7 @@ import aiohttp
 
 from croncord.calendar_files import BYTES_MAX
 from croncord.domain.model import Calendar, CalendarSource, Period
-from croncord.domain.notification import CALENDAR_SEAL
+from croncord.domain.notifications.model import CALENDAR_SEAL
 from croncord.errors import CronCordError, FieldError, Invalid, NotReady, StoreError
 from croncord.net.addresses import is_private_way
 from croncord.net.http_client import CallError, call, read_body, shown_url, wrong_url

@@ -8,8 +8,8 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import Hours, closed_by, named_hours, read_calendar
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
-from croncord.domain.preview import iso_utc
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.service.calendar_feeds import CalendarFeeds
 from croncord.service.calendar_reader import CalendarReader

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from types import MappingProxyType
 
-from croncord.domain.credentials import Grant, Role, Scope
+from croncord.domain.auth.credentials import Grant, Role, Scope
 from croncord.domain.model import JobSpec
 from croncord.errors import Forbidden
 from croncord.service.sessions import Session

@@ -8,11 +8,11 @@ from itertools import islice, takewhile
 from typing import Literal
 
 from croncord import __version__
-from croncord.domain.delay_alert import WINDOW_MINUTES
 from croncord.domain.fields import write_fields
 from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
+from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
-from croncord.domain.ticks import undecided_ticks
+from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.ports import Peers

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from croncord.clock.pacing import paced
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import AddressPurpose, Token
+from croncord.domain.auth.credentials import AddressPurpose, Token
 from croncord.service.caller import Caller
 from croncord.service.job_addresses import JobAddressService
 from croncord.service.state_client import StateClient

@@ -6,9 +6,9 @@ from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import ticks_after
 from croncord.service.views import Json, Rows, Time, View, spec_json
 from croncord.state.jobs_apply import timing
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from croncord.domain.model import Calendar, Job, Node
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.views import job_state

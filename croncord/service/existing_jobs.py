@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 from typing import Self
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, script_sha256
-from croncord.domain.validation import composed
 from croncord.importing.crontab_origin import may_come_from
 from croncord.service.caller import Caller
 from croncord.service.hidden_jobs import job_in_reach

@@ -6,9 +6,10 @@ from statistics import median
 from typing import Final
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
-from croncord.domain.outcome import (
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.outcome import (
     GroupOutcome,
     StepOutcome,
     WorkflowOutcome,
@@ -17,9 +18,8 @@ from croncord.domain.outcome import (
     group_outcome,
     workflow_outcome,
 )
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import Run
-from croncord.domain.run_summary import RunSummary, summary_of
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import NotFound
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.model import JobSpec
-from croncord.domain.policy import choose_replicas
-from croncord.domain.run import GivenFiles, Run, RunFiles
+from croncord.domain.runs.policy import choose_replicas
+from croncord.domain.runs.record import GivenFiles, Run, RunFiles
 from croncord.errors import Conflict, CronCordError, OutcomeUnknown, StoreError, TooLarge
 from croncord.protocol.artifacts import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
 from croncord.protocol.ports import LogKey, RunLogs

@@ -6,9 +6,9 @@ from contextlib import contextmanager
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason
 from croncord.domain.model import Dependency, Job, JobSpec, join_names
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller

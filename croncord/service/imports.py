@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.crontab import CRONS, Entry, cron_of
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec, Label, Origin, Value
-from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import ticks_after
-from croncord.domain.validation import read_job_without_patterns
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.importing import read_cronicle, read_dkron
 from croncord.importing.crontab_follow import compare as compare_crontabs

@@ -14,12 +14,12 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import AddressPurpose, JobAddress
+from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Name, Parameter, Value
 from croncord.domain.repository_events import EVENT_VARIABLES, PAYLOAD_PARAMETER, RepositoryEvent
 from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
-from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.service.access import AccessService
 from croncord.service.address_limits import AddressLimits

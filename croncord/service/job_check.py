@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.parameters import preset_values
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, Value
-from croncord.domain.parameters import preset_values
-from croncord.domain.preview import iso_utc
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes

@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from croncord.domain.credentials import ANY_USER
+from croncord.domain.auth.credentials import ANY_USER
+from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.validation import composed
 from croncord.errors import Forbidden
 from croncord.service.approval_guards import is_reserved_for_admins
 from croncord.service.caller import Caller

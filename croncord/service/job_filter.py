@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from croncord.domain.eligibility import may_run
+from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job, JobSpec, Node
 
 SEARCHED_SCRIPT_CHARACTERS: Final = 4096

@@ -6,11 +6,11 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.job_result import RunEntry
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
-from croncord.domain.outcome import event_order
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import event_order
+from croncord.domain.runs.record import Run
 from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.caller import Caller

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator
 from datetime import UTC, datetime, timedelta
 
 from croncord.domain.model import Job
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.service.open_ticks import OpenTicks
 from croncord.service.paging import Key, Position, bad_cursor
 from croncord.state.state import ClusterState

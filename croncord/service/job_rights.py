@@ -7,7 +7,7 @@ decided when the job is saved is stored in `JobRights`, and nodes enforce it whe
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobRights, JobSpec
-from croncord.domain.policy import matches
+from croncord.domain.runs.policy import matches
 from croncord.errors import FieldError, Invalid
 from croncord.service.caller import Caller, UserForbidden
 from croncord.service.lookup import may_use_secret

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any, Protocol
 
+from croncord.domain.jobs.parameters import preset_values
+from croncord.domain.jobs.scheduled_times import first_undecided
 from croncord.domain.model import Job, JobRights, JobSpec
-from croncord.domain.parameters import preset_values
-from croncord.domain.ticks import first_undecided
 from croncord.errors import Invalid
 from croncord.service.approval_guards import require_change, require_deletion
 from croncord.service.caller import Caller

@@ -8,9 +8,9 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from croncord.clock.pacing import paced
-from croncord.domain.job_result import RunEntry
-from croncord.domain.lifecycle import RunState
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.result import RunEntry
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees
 from croncord.service.state_client import StateClient

@@ -7,13 +7,13 @@ from statistics import median
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import closed_by
-from croncord.domain.code_variables import accepts_code
-from croncord.domain.dependency_order import upstream_first
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.jobs.input_fields import misplaced_field_warnings
+from croncord.domain.jobs.scheduled_times import pace, ticks_after
+from croncord.domain.jobs.unsafe_variables import accepts_code
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run_history import span
-from croncord.domain.ticks import pace, ticks_after
-from croncord.domain.written_fields import misplaced_field_warnings
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.lookup import may_use_secret, sees

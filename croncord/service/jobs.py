@@ -10,19 +10,15 @@ from typing import Any
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import Token
-from croncord.domain.eligibility import exclusions, may_run
+from croncord.domain.auth.credentials import Token
 from croncord.domain.fields import utc_milliseconds
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.eligibility import exclusions, may_run
+from croncord.domain.jobs.input_fields import expand_short_forms
+from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
+from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.preview import Preview, iso_utc, preview
-from croncord.domain.run import GivenSecret, run_id
-from croncord.domain.validation import (
-    READ_ONLY,
-    decode_script,
-    environment_errors,
-)
-from croncord.domain.written_fields import expand_short_forms
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport

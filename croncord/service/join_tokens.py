@@ -11,6 +11,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import name_errors
 from croncord.domain.model import (
     JoinToken,
     Label,
@@ -21,8 +23,6 @@ from croncord.domain.model import (
     Seconds,
     Value,
 )
-from croncord.domain.preview import iso_utc
-from croncord.domain.validation import name_errors
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
 from croncord.protocol.join import Invitations, ca_fingerprint

@@ -1,7 +1,7 @@
-"""The cluster's level, as people see and hold it; what it means is told in `croncord.domain.level`."""
+"""The cluster's level, as people see and hold it; what it means is told in `croncord.domain.feature_level`."""
 
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.fields import write_fields
-from croncord.domain.level import LEVEL
 from croncord.service.caller import Caller
 from croncord.service.state_client import StateClient
 from croncord.service.views import Json, View

@@ -5,8 +5,8 @@ from collections.abc import AsyncGenerator, Callable
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.lifecycle import Trigger
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import Run
 from croncord.service.caller import Caller
 from croncord.service.events import Event, EventFeed, sees_event
 from croncord.service.lookup import is_own_trial

@@ -11,11 +11,11 @@ from typing import Literal, overload
 
 import msgspec
 
-from croncord.domain.credentials import Scope, Secret
-from croncord.domain.lifecycle import Trigger
+from croncord.domain.auth.credentials import Scope, Secret
+from croncord.domain.jobs.validation import composed, look_alike_errors
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import Run
-from croncord.domain.validation import composed, look_alike_errors
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, FieldError, NotFound
 from croncord.service.caller import Caller
 from croncord.state.state import ClusterState

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 from croncord import __version__
 from croncord.clock.pacing import checkpoint
-from croncord.domain.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
 from croncord.domain.health import Health
-from croncord.domain.lifecycle import OPEN_STATES
+from croncord.domain.notifications.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
+from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from croncord.domain.fields import write_fields
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job
-from croncord.domain.run import Run
-from croncord.domain.run_history import Step, actor, span, when
+from croncord.domain.runs.explanation import Step, actor, span, when
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.service.open_ticks import OpenTicks, asked_for
 from croncord.service.pending_reason import waits_for

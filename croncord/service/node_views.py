@@ -10,9 +10,9 @@ from typing import Literal
 
 from croncord.clock import to_milliseconds
 from croncord.domain.health import HealthCheck
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Node
-from croncord.domain.preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import StateClient

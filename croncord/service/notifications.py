@@ -11,9 +11,10 @@ import msgspec
 
 from croncord.clock import to_milliseconds
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.channel_kinds import KINDS, ChannelField
 from croncord.domain.fields import read_fields, write_fields
-from croncord.domain.notification import (
+from croncord.domain.notifications.body_template import wrong_body
+from croncord.domain.notifications.channel_kinds import KINDS, ChannelField
+from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     CHANNELS_LISTED_MAX,
     HEARTBEAT_SEAL,
@@ -24,10 +25,9 @@ from croncord.domain.notification import (
     NotifySettings,
     ReportPlan,
 )
-from croncord.domain.notification_text import headline
-from croncord.domain.notify_rules import channels_of, kinds_of
-from croncord.domain.run import milliseconds
-from croncord.domain.webhook_body import wrong_body
+from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.domain.notifications.text import headline
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
 from croncord.net.http_client import mail_address_error, shown_url, wrong_url
 from croncord.protocol.ports import Vault

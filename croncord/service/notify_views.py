@@ -4,9 +4,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.channel_kinds import KINDS, service_at
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
-from croncord.domain.notification import (
+from croncord.domain.notifications.channel_kinds import KINDS, service_at
+from croncord.domain.notifications.model import (
     MICROSOFT_SMTP_SCOPE,
     USUAL_KINDS,
     Channel,
@@ -20,7 +21,6 @@ from croncord.domain.notification import (
     Route,
     SmtpOAuth,
 )
-from croncord.domain.preview import iso_utc
 from croncord.service.views import Time, View
 
 URL_CHARACTERS_MAX = 2000

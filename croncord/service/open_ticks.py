@@ -10,8 +10,8 @@ import msgspec
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.calendars import DAYS_AHEAD, closed_by, closed_until
+from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.domain.model import Calendar, Job
-from croncord.domain.ticks import undecided_ticks
 from croncord.state.state import ClusterState
 
 LOOKED_AT: Final = 500

@@ -6,9 +6,9 @@ Both compiling and matching can take minutes, and `re` holds the interpreter loc
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from croncord.domain.jobs.parameters import not_a_pattern
+from croncord.domain.jobs.validation import check_consistency, read_job_fields
 from croncord.domain.model import JobSpec, Parameter
-from croncord.domain.parameters import not_a_pattern
-from croncord.domain.validation import check_consistency, read_job_fields
 from croncord.errors import FieldError, NotReady
 from croncord.service.caller import Caller
 from croncord.service.slots import Slots
@@ -30,7 +30,7 @@ class PatternChecker:
     async def read_job(
         self, caller: Caller, fields: Mapping[str, Any], stored: JobSpec | None = None
     ) -> JobSpec:
-        """Return what `croncord.domain.validation.read_job` does. Raises Invalid."""
+        """Return what `croncord.domain.jobs.validation.read_job` does. Raises Invalid."""
         spec = read_job_fields(fields)
         await self.check_job(caller, spec, stored)
         return spec

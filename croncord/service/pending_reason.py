@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.eligibility import accepts, exclusions
-from croncord.domain.gates import pause_when_due
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.eligibility import accepts, exclusions
 from croncord.domain.model import Job, Node, join_names
-from croncord.domain.outcome import event_order
-from croncord.domain.policy import matches
-from croncord.domain.run import Run
-from croncord.domain.run_history import REASONS, RULES, Step, approver, when
+from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, when
+from croncord.domain.runs.gates import pause_when_due
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.outcome import event_order
+from croncord.domain.runs.policy import matches
+from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.state.overlapping import active_in_backfill, overlapping_active_runs
 from croncord.state.reservations import tags_of

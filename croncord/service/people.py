@@ -8,11 +8,11 @@ from itertools import chain, count
 import msgspec
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import Grants, Role, Scope, Scopes, Token, User
+from croncord.domain.auth.credentials import Grants, Role, Scope, Scopes, Token, User
 from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Label, Name, Value
-from croncord.domain.preview import iso_utc
-from croncord.domain.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.service.caller import Caller
 from croncord.service.paging import page

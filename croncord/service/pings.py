@@ -9,10 +9,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.external_runs import MESSAGE_CHARACTERS_MAX
-from croncord.domain.policy import choose_replicas
-from croncord.domain.run import Run
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
+from croncord.domain.runs.policy import choose_replicas
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.protocol.artifacts import FullFrames
 from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap

@@ -2,9 +2,9 @@
 
 from collections.abc import Collection
 
-from croncord.domain.eligibility import accepts, exclusions, is_leaving
+from croncord.domain.jobs.eligibility import accepts, exclusions, is_leaving
 from croncord.domain.model import Job, JobSpec, Node
-from croncord.domain.policy import matches
+from croncord.domain.runs.policy import matches
 from croncord.service.views import PlacementView
 from croncord.state.state import ClusterState
 

@@ -7,9 +7,9 @@ from typing import Final
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
-from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import ticks_after
 from croncord.service.views import Json
 from croncord.state.state import ClusterState
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.identity_provider import AuthRequest, IdentityProvider
+from croncord.domain.auth.identity_provider import AuthRequest, IdentityProvider
 from croncord.errors import CronCordError, NotFound, NotReady, Unauthenticated
 from croncord.service.access import AccessService
 from croncord.service.caller import Caller

@@ -7,15 +7,19 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
-from croncord.domain.outcome import (
-    current_runs,
-    outdated_runs,
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import current_runs, outdated_runs
+from croncord.domain.runs.record import (
+    NOTHING_INHERITED,
+    Flow,
+    GivenFiles,
+    Inherited,
+    Run,
+    backfill_key,
 )
-from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, Inherited, Run, backfill_key
-from croncord.domain.run import run_id as id_of_run
-from croncord.domain.validation import environment_errors
+from croncord.domain.runs.record import run_id as id_of_run
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.protocol.ports import Ledger, Vault
 from croncord.service.caller import Caller

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Final
 
-from croncord.domain.lifecycle import OPEN_STATES, RunState, Trigger
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.metrics import DURATIONS, SECONDS, Family, Histogram, counter
 from croncord.state.commands import AnyCommand, CloseLogs
 from croncord.state.notify_commands import RaiseAlarms

@@ -1,7 +1,7 @@
 """API schemas for the outcome of a run together with the runs of its job on other nodes."""
 
 from croncord.domain.fields import write_fields
-from croncord.domain.outcome import GroupOutcome
+from croncord.domain.runs.outcome import GroupOutcome
 from croncord.service.views import Json, RunView, View
 
 

@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import OPEN_STATES
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.record import Run
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id

@@ -5,9 +5,9 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from croncord.domain.fields import utc_milliseconds
+from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.model import Job, JobSpec, Parameter
-from croncord.domain.parameters import as_text, read_value
-from croncord.domain.run import PARAMETER_SEAL, GivenFiles, Run
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, Run
 from croncord.errors import CronCordError, StoreError
 from croncord.protocol.ports import Vault
 from croncord.schedule.instants import instant_in

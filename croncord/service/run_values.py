@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from croncord.domain.fields import ERRORS_MAX
+from croncord.domain.jobs.parameters import as_text, read_value
+from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import JobSpec, Parameter
-from croncord.domain.parameters import as_text, read_value
-from croncord.domain.run import PARAMETER_SEAL, GivenSecret
-from croncord.domain.validation import environment_errors
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller

@@ -6,7 +6,7 @@ could not save the job's script therefore sets only the inputs that the job offe
 
 from collections.abc import Collection, Mapping
 
-from croncord.domain.code_variables import accepts_code, can_run_code
+from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
 from croncord.domain.model import Job, JobSpec, Origin, join_names
 from croncord.domain.repository_events import EVENT_VARIABLES
 from croncord.errors import Forbidden

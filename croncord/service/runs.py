@@ -12,11 +12,11 @@ from typing import Literal
 import msgspec
 
 from croncord.clock.pacing import paced
-from croncord.domain.credentials import Scope
-from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
-from croncord.domain.policy import confirmed, keepers
-from croncord.domain.run import Attempt, LogInfo, Run
-from croncord.domain.run_summary import RunSummary, summary_of
+from croncord.domain.auth.credentials import Scope
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.policy import confirmed, keepers
+from croncord.domain.runs.record import Attempt, LogInfo, Run
+from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs

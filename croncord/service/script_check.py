@@ -3,7 +3,7 @@
 import re
 from typing import Literal, NamedTuple
 
-from croncord.domain.validation import tidy_script
+from croncord.domain.jobs.validation import tidy_script
 
 Language = Literal["bash", "sh", "python", ""]
 

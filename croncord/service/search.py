@@ -11,8 +11,8 @@ from typing import Final, Literal
 import msgspec
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.policy import keepers
-from croncord.domain.run import Run
+from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.protocol.ports import (
     Ledger,

@@ -7,11 +7,11 @@ from typing import Annotated, Any
 import msgspec
 
 from croncord.clock.pacing import paced
-from croncord.domain.credentials import Secret, Tags
+from croncord.domain.auth.credentials import Secret, Tags
 from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Value
-from croncord.domain.preview import iso_utc
-from croncord.domain.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.protocol.ports import Vault
 from croncord.service.caller import Caller

@@ -7,9 +7,9 @@ from typing import Final, Literal, Protocol
 import msgspec
 
 from croncord.domain.fields import write_fields
-from croncord.domain.lifecycle import RunState
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import Run
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.service.views import Json, Time, View
 
 LONG: Final = 4

@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from croncord.clock import Clock
 from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.domain.backup_format import CA_SECRET_NAME
-from croncord.domain.identity_provider import IdentityProvider
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.ports import AuditTrail, Ledger, Peers, RunLogs, Vault

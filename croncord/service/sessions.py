@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from croncord.domain.credentials import Role, Token, User
+from croncord.domain.auth.credentials import Role, Token, User
 
 _PREFIX: Final = "1."
 T = TypeVar("T", bound=msgspec.Struct)

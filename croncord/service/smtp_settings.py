@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from croncord.domain.notification import (
+from croncord.domain.notifications.model import (
     DEFAULT_SMTP_PORTS,
     SMTP_SEAL,
     MailAddress,

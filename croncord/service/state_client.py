@@ -17,7 +17,7 @@ import msgspec
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.pacing import checkpoint
-from croncord.domain.audit import ADMIN_TOKEN_ACTOR
+from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
 from croncord.errors import (
     Conflict,
     CronCordError,

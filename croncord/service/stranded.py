@@ -7,12 +7,12 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.eligibility import is_leaving
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.eligibility import is_leaving
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import Run
-from croncord.domain.run_history import REASONS
+from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id

@@ -12,8 +12,8 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Generic, TypeVar
 
-from croncord.domain.credentials import Grant
-from croncord.domain.preview import iso_utc
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.protocol.ports import Ledger
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, seen_jobs

@@ -5,9 +5,9 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import MEGABYTE, JobSpec
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict
 from croncord.service.approval_guards import require_test_run
 from croncord.service.caller import Caller

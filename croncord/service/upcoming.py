@@ -9,9 +9,9 @@ import msgspec
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
-from croncord.domain.preview import iso_utc
-from croncord.domain.ticks import pace
 from croncord.service.caller import Caller
 from croncord.service.lookup import job_ids_in_reach, sees
 from croncord.service.open_ticks import OpenTicks

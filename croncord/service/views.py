@@ -12,15 +12,15 @@ from typing import Annotated, Any, Final, Self
 
 import msgspec
 
+from croncord.domain.feature_level import drop_unset
 from croncord.domain.fields import write_fields
-from croncord.domain.job_result import JobResult
-from croncord.domain.level import drop_unset
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.result import JobResult
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
-from croncord.domain.outcome import describe_states, group_outcome
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import LogInfo, Run
-from croncord.domain.run_summary import ms_between
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import describe_states, group_outcome
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.domain.runs.summary import ms_between
 from croncord.service.open_ticks import asked_for
 from croncord.state.state import ClusterState
 

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from croncord.domain.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
-from croncord.domain.run import Run
-from croncord.domain.run_history import REASONS
+from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
+from croncord.domain.runs.record import Run
 from croncord.service.caller import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.views import View

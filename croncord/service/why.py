@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 
 from croncord.clock import to_milliseconds
-from croncord.domain.lifecycle import Reason
+from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
 from croncord.domain.model import Job
-from croncord.domain.run import Run
-from croncord.domain.run_history import RULES, Step, explain_run, step_json, when
-from croncord.domain.ticks import first_tick, job_schedule
+from croncord.domain.runs.explanation import RULES, Step, explain_run, step_json, when
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport

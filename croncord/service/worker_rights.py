@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.run import FILES_FROM
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import FILES_FROM
 from croncord.errors import Forbidden, Malformed
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals

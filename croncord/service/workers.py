@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
-from croncord.domain.run import Run, milliseconds
+from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
 from croncord.protocol.vitals import Vitals

@@ -3,7 +3,7 @@
 
 import msgspec
 
-from croncord.domain.credentials import User
+from croncord.domain.auth.credentials import User
 from croncord.state.access_commands import (
     AdmitUser,
     ChangePassword,

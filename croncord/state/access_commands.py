@@ -4,7 +4,7 @@
 `croncord.state.commands` puts them, as `AccessCommand`, among all others.
 """
 
-from croncord.domain.credentials import (
+from croncord.domain.auth.credentials import (
     Account,
     Grants,
     JobAddress,

@@ -3,8 +3,8 @@
 
 from datetime import datetime
 
-from croncord.domain.audit import ADMIN_TOKEN_ACTOR
-from croncord.domain.credentials import Token, User
+from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
+from croncord.domain.auth.credentials import Token, User
 from croncord.domain.model import Job, JobSpec
 from croncord.state.state import ClusterState
 

@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What is told of jobs: from a final row, or from time that passed, to deliveries in the state.
 
-Decided where the row becomes final, by the rules of `croncord.domain.notify_rules`: a change of leader can
+Decided where the row becomes final, by the rules of `croncord.domain.notifications.routing`: a change of leader can
 neither lose nor double it.
 """
 
@@ -11,16 +11,16 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.alert_rules import judge_run, with_alert, without_removed_nodes
-from croncord.domain.approval_text import input_lines
-from croncord.domain.gates import gates_of, source_of
-from croncord.domain.level import reworded
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job
-from croncord.domain.notification import Delivery, Kind, Notice, Watch
-from croncord.domain.notify_rules import channels_of, judge, kinds_of, started_anew
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run, run_id
+from croncord.domain.notifications.alert_rules import judge_run, with_alert, without_removed_nodes
+from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
+from croncord.domain.notifications.routing import channels_of, judge, kinds_of, started_anew
+from croncord.domain.runs.approval_text import input_lines
+from croncord.domain.runs.gates import gates_of, source_of
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.deadlines import unmet_after
 from croncord.state.notify_commands import Deadline, MissedDeadline
 from croncord.state.state import ClusterState

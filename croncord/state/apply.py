@@ -5,7 +5,7 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Any
 
-from croncord.domain.level import reworded
+from croncord.domain.feature_level import reworded
 from croncord.state import (
     access_apply,
     access_commands,

@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.approval import Request, Review
-from croncord.domain.gates import gates_of
 from croncord.domain.model import Job
-from croncord.domain.run import Approval, Run
+from croncord.domain.runs.approval import Request, Review
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.record import Approval, Run
 from croncord.state.accounts import find_account, operator_tags, owners_of
 from croncord.state.alerts import tell_of_approval
 from croncord.state.state import ClusterState

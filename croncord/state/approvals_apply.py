@@ -3,8 +3,8 @@
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.state.approval_rules import as_approved, is_own_request
 from croncord.state.commands import DecideApproval
 from croncord.state.endings import end_run, not_launched

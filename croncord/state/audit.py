@@ -13,11 +13,11 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.audit import ADMIN_TOKEN_ACTOR, AuditEntry
-from croncord.domain.credentials import JobAddress, Token, User
-from croncord.domain.level import reworded
+from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
+from croncord.domain.auth.credentials import JobAddress, Token, User
+from croncord.domain.feature_level import reworded
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
-from croncord.domain.preview import iso_utc
 from croncord.state import access_commands as a
 from croncord.state import commands as c
 from croncord.state import notify_commands as n

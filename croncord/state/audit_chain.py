@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Appending audit entries to the hash chain, whose head is in the replicated state."""
 
-from croncord.domain.audit import AuditEntry
-from croncord.domain.audit_chain import append
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.hash_chain import append
 from croncord.state.state import ClusterState
 
 

@@ -3,9 +3,9 @@
 
 import msgspec
 
-from croncord.domain.gates import GATES, Source
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run, backfill_key, run_id
+from croncord.domain.runs.gates import GATES, Source
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, backfill_key, run_id
 from croncord.state.approval_rules import as_requested
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill

@@ -3,7 +3,7 @@
 
 from typing import Annotated
 
-from croncord.domain.level import since
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.state.command import Command
 

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.model import Calendar, join_names
-from croncord.domain.notification import Notice
+from croncord.domain.notifications.model import Notice
 from croncord.state.alerts import tell_cluster
 from croncord.state.commands import DeleteCalendar, PutCalendar, RecordCalendar
 from croncord.state.runs_apply import refuse_stale_term

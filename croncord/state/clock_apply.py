@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.level import reworded
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job, SetBack, script_sha256
-from croncord.domain.notification import Notice
-from croncord.domain.run import Run, run_id
+from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.alerts import keep_watch, tell_cluster
 from croncord.state.clock_commands import NextTick, RescheduleJobs
 from croncord.state.endings import end_run, skip_pending

@@ -5,7 +5,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from croncord.domain.level import since
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 
 
@@ -15,7 +15,7 @@ class Command(
     """Base of all commands. Each has a tag of its own, which names it on disk for ever."""
 
     needs_level: ClassVar[int] = 1
-    """The lowest level at which it may be proposed; see `croncord.domain.level`."""
+    """The lowest level at which it may be proposed; see `croncord.domain.feature_level`."""
 
     at: Instant
     """When the proposer decided this, by the leader's clock as well as it knows."""

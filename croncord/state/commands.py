@@ -9,8 +9,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.level import since
-from croncord.domain.lifecycle import KnownReason, KnownTrigger, MaybeReason, Reason, RunState
+from croncord.domain.feature_level import since
 from croncord.domain.model import (
     PERIODS_MAX,
     CalendarSource,
@@ -26,7 +25,15 @@ from croncord.domain.model import (
     Period,
     SavedView,
 )
-from croncord.domain.run import NO_FILES, GivenFiles, GivenSecret, LogInfo, Messages, RunFiles
+from croncord.domain.runs.lifecycle import KnownReason, KnownTrigger, MaybeReason, Reason, RunState
+from croncord.domain.runs.record import (
+    NO_FILES,
+    GivenFiles,
+    GivenSecret,
+    LogInfo,
+    Messages,
+    RunFiles,
+)
 from croncord.domain.workers import WorkerKey
 from croncord.errors import FieldError, Invalid
 from croncord.state.access_commands import AccessCommand
@@ -152,7 +159,7 @@ class Decision(Part, frozen=True, kw_only=True):
     environment: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012  # as above
     """Values that parameters have because of the schedule that made it due."""
     is_deferred: Annotated[bool, since(4)] = False
-    """Queued behind an active run instead of skipped; see `croncord.domain.deferral`."""
+    """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
 
 
 class JobDecisions(Part, frozen=True, kw_only=True):

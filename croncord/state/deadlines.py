@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Final
 
-from croncord.domain.alert_rules import CONFIGURED_STOPS, USER_DECISIONS, is_outdated
-from croncord.domain.gates import gates_of
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
-from croncord.domain.notification import Unmet, Watch
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
+from croncord.domain.notifications.alert_rules import CONFIGURED_STOPS, USER_DECISIONS, is_outdated
+from croncord.domain.notifications.model import Unmet, Watch
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20

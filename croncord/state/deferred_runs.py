@@ -1,12 +1,12 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Skips the deferred runs that a result shows to be real overlaps; see `croncord.domain.deferral`.
+"""Skips the deferred runs that a result shows to be real overlaps; see `croncord.domain.runs.deferral`.
 
 This happens with the result because the state does not keep the times of every finished run.
 """
 
-from croncord.domain.deferral import script_time, skip_for
-from croncord.domain.lifecycle import RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.deferral import script_time, skip_for
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.state.command import Command
 from croncord.state.endings import end_run, not_launched
 from croncord.state.overlapping import overlapping_runs

@@ -1,11 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Raises and ends the alert for the cluster's own delay, by `croncord.domain.delay_alert`."""
+"""Raises and ends the alert for the cluster's own delay, by `croncord.domain.notifications.delay_alert`."""
 
 from datetime import datetime
 
-from croncord.domain.delay_alert import delayed_at
-from croncord.domain.notification import Notice
-from croncord.domain.run import Run
+from croncord.domain.notifications.delay_alert import delayed_at
+from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.record import Run
 from croncord.state.alerts import tell_cluster
 from croncord.state.notify_commands import RaiseAlarms
 from croncord.state.notify_tables import NOTIFY_KEY

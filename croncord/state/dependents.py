@@ -10,11 +10,11 @@ from collections.abc import Iterator
 
 import msgspec
 
-from croncord.domain.eligibility import may_run
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Dependency, Job, JobSpec
-from croncord.domain.outcome import Result, conditions, meets_condition, result_of
-from croncord.domain.run import Inherited, Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
+from croncord.domain.runs.record import Inherited, Run, run_id
 from croncord.state.command import Command
 from croncord.state.inheritance import lane_after, passed_on, with_inheritance
 from croncord.state.starting import admit, new_run, skipped

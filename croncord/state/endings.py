@@ -11,10 +11,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from croncord.domain.gates import gates_of, stopping_pause
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job
-from croncord.domain.run import Run
+from croncord.domain.runs.gates import gates_of, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.state.alerts import tell_of_end
 from croncord.state.command import Command
 from croncord.state.delay_alert import record_delay

@@ -3,14 +3,9 @@
 from datetime import datetime
 from typing import NamedTuple
 
-from croncord.domain.job_result import (
-    JobResult,
-    RunEntry,
-    is_current_scope,
-    worst_entry,
-)
+from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, worst_entry
 from croncord.domain.model import Job
-from croncord.domain.outcome import describe_runs
+from croncord.domain.runs.outcome import describe_runs
 from croncord.state.state import ClusterState
 
 

@@ -3,9 +3,9 @@
 
 from typing import Annotated, ClassVar
 
-from croncord.domain.level import since
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
-from croncord.domain.run import NOTHING_INHERITED, Flow, GivenFiles, GivenSecret, Inherited
+from croncord.domain.runs.record import NOTHING_INHERITED, Flow, GivenFiles, GivenSecret, Inherited
 from croncord.state.command import Command
 
 

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from croncord.domain.approval import Request
 from croncord.domain.model import Job
-from croncord.domain.run import Inherited, Run, backfill_key
+from croncord.domain.runs.approval import Request
+from croncord.domain.runs.record import Inherited, Run, backfill_key
 from croncord.state.state import ClusterState
 
 

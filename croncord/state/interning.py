@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec import inspect
 
-from croncord.domain.level import structs_in
+from croncord.domain.feature_level import structs_in
 from croncord.domain.model import Job
 
 T = TypeVar("T")

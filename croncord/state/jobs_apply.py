@@ -5,10 +5,10 @@ from collections.abc import Collection
 
 import msgspec
 
-from croncord.domain.level import reworded
-from croncord.domain.lifecycle import Reason
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job, JobRights, JobSpec, join_names
-from croncord.domain.run import Kill
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Kill
 from croncord.state.alerts import reset_alerts, unknown_channel
 from croncord.state.commands import DeleteJob, PauseJob, PutJob
 from croncord.state.dependents import circle

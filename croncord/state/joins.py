@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.model import Job
-from croncord.domain.outcome import (
+from croncord.domain.runs.outcome import (
     Result,
     conditions,
     meets_condition,
@@ -19,7 +19,7 @@ from croncord.domain.outcome import (
     result_of,
     slots_overlap,
 )
-from croncord.domain.run import Flow, FlowEnd, Run, StepEnd
+from croncord.domain.runs.record import Flow, FlowEnd, Run, StepEnd
 from croncord.state.command import Command
 from croncord.state.dependents import decide_step, downstream_result, new_step
 from croncord.state.inheritance import lane_after, merged, passed_on

@@ -3,8 +3,8 @@
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Kill, Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Kill, Run
 from croncord.state.approval_rules import as_requested
 from croncord.state.commands import ReportKill, RequestKill
 from croncord.state.endings import end_run, not_launched

@@ -3,10 +3,10 @@
 
 import msgspec
 
-from croncord.domain.gates import pause_when_due
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Job, join_names, script_sha256
-from croncord.domain.run import Run
+from croncord.domain.runs.gates import pause_when_due
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.state.accounts import find_account, lost_permission, may_set_any_variable
 from croncord.state.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.clock_commands import BeginLaterRuns

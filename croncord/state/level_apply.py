@@ -1,11 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The cluster's level: who knows which, who holds it back, and raising it; see `croncord.domain.level`."""
+"""The cluster's level: who knows which, who holds it back, and raising it; see `croncord.domain.feature_level`."""
 
 import re
 from datetime import datetime
 from typing import Final
 
-from croncord.domain.level import FIRST_RELEASES, LEVEL, needed_level
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, needed_level
 from croncord.domain.model import Node, SavedView, join_names
 from croncord.errors import Conflict
 from croncord.state.command import Command

@@ -3,12 +3,12 @@
 
 import msgspec
 
-from croncord.domain.eligibility import accepts
-from croncord.domain.gates import gates_of, stopping_pause
-from croncord.domain.lifecycle import RunState, Trigger
+from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JoinToken, JoinUse, Node
-from croncord.domain.policy import matches
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.gates import gates_of, stopping_pause
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.policy import matches
+from croncord.domain.runs.record import Run, run_id
 from croncord.domain.workers import WorkerIdentity, as_admitted, name_matches
 from croncord.state.command import Command
 from croncord.state.commands import (

@@ -3,11 +3,10 @@
 
 import msgspec
 
-from croncord.domain.level import reworded
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import join_names
-from croncord.domain.notification import Delivery, DeliveryAttempt, Notice, Watch
-from croncord.domain.notify_rules import (
+from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice, Watch
+from croncord.domain.notifications.routing import (
     KEPT_FOR,
     TRIES_MIN,
     UNCONFIRMED_DELAYS,
@@ -19,7 +18,8 @@ from croncord.domain.notify_rules import (
     with_long_run,
     with_trouble,
 )
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.alerts import (
     finish,
     keep_watch,

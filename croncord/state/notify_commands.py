@@ -3,9 +3,9 @@
 
 from typing import Annotated
 
-from croncord.domain.level import since
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
-from croncord.domain.notification import Channel, NotifySettings
+from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.state.command import Command, LeaderCommand, Part
 
 

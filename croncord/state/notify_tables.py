@@ -1,9 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The agreed tables about notifications: a part of the cluster's state."""
 
-from croncord.domain.delay_alert import Delays
-from croncord.domain.external_runs import ExternalRuns
-from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
+from croncord.domain.notifications.delay_alert import Delays
+from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
+from croncord.domain.runs.external import ExternalRuns
 from croncord.state.table import Table
 
 NOTIFY_KEY = "cluster"

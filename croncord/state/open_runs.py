@@ -12,9 +12,9 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.locks import has_room, name_and_places
-from croncord.domain.run import Run
+from croncord.domain.jobs.locks import has_room, name_and_places
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.state.recent_runs import RecentRuns
 from croncord.state.run_queues import RunQueues, queue_order
 from croncord.state.table import Table

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.credentials import Link, Secret, Token, User
+from croncord.domain.auth.credentials import Link, Secret, Token, User
 from croncord.domain.model import Calendar, Job, JoinToken, Node
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerKey, WorkerPolicy
 from croncord.state.state import Outcome, Refusal
 

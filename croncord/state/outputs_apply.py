@@ -9,8 +9,8 @@ row has another end, what was agreed is final.
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.state.commands import CloseLogs, LogClosure
 from croncord.state.state import ClusterState, Outcome
 

@@ -3,10 +3,10 @@
 
 from collections.abc import Callable, Iterable
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Job
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
 from croncord.state.run_queues import is_in_scope
 from croncord.state.state import ClusterState
 

@@ -6,7 +6,7 @@ from typing import Literal
 import msgspec
 
 from croncord.domain.model import Instant
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.state.command import Command, LeaderCommand, Part
 
 PingEvent = Literal["start", "log", "success", "failure"]

@@ -7,9 +7,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.alert_rules import with_alert
-from croncord.domain.credentials import JobAddress
-from croncord.domain.external_runs import (
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.model import Job
+from croncord.domain.notifications.alert_rules import with_alert
+from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.external import (
     MESSAGE_CHARACTERS_MAX,
     REPEAT_WINDOW,
     RUNS_MAX,
@@ -17,11 +20,8 @@ from croncord.domain.external_runs import (
     EndedRun,
     ExternalRuns,
 )
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.model import Job
-from croncord.domain.notification import Watch
-from croncord.domain.notify_rules import kinds_of
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.alerts import keep_watch, tell_of_alarm
 from croncord.state.approval_rules import as_requested
 from croncord.state.command import Command

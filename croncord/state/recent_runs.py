@@ -7,7 +7,7 @@ from datetime import datetime
 
 from sortedcontainers import SortedList
 
-from croncord.domain.job_result import (
+from croncord.domain.jobs.result import (
     JobResult,
     result_of_runs,
     was_never_due,
@@ -15,7 +15,7 @@ from croncord.domain.job_result import (
     without_run,
 )
 from croncord.domain.model import Job, Node
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.state.notify_tables import NotifyTables
 from croncord.state.packed_table import PackedTable
 from croncord.state.table import Table

@@ -10,8 +10,8 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.lifecycle import Reason, RunEvent, RunState, move
-from croncord.domain.run import LogInfo, Reconnected, Run
+from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
+from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.commands import ReconnectRuns
 from croncord.state.endings import last_attempt_again
 from croncord.state.state import ClusterState, Outcome, refuse

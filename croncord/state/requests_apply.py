@@ -3,10 +3,10 @@
 
 import msgspec
 
-from croncord.domain.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.accounts import find_account, has_expired
 from croncord.state.approval_rules import as_requested
 from croncord.state.commands import RequestKill, TriggerRun

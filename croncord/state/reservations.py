@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from croncord.domain.eligibility import accepts
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
 
 

@@ -12,12 +12,12 @@ from typing import Protocol
 
 import msgspec
 
-from croncord.domain.eligibility import is_leaving, may_run
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.eligibility import is_leaving, may_run
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, undecided_ticks
 from croncord.domain.model import Instant, Job, Node, script_sha256
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import FILES_FROM, Run
-from croncord.domain.ticks import due_at, tick_run_id, undecided_ticks
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.alerts import begin_anew
 from croncord.state.command import Command
 from croncord.state.endings import not_launched

@@ -12,11 +12,11 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from sortedcontainers import SortedList
 
-from croncord.domain.gates import GATES, Source, queues, source_of
-from croncord.domain.lifecycle import Reason, Trigger
 from croncord.domain.model import Job
-from croncord.domain.policy import overlap_scope
-from croncord.domain.run import Run
+from croncord.domain.runs.gates import GATES, Source, queues, source_of
+from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
 from croncord.state.table import Table
 
 Position = tuple[datetime, datetime, str]

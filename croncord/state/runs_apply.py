@@ -6,12 +6,12 @@ from typing import TypeVar
 
 import msgspec
 
-from croncord.domain.gates import GATES, Source, stopping_pause
-from croncord.domain.level import reworded
-from croncord.domain.lifecycle import Reason, RunEvent, RunState, move
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job, script_sha256
-from croncord.domain.policy import retry_delay_seconds
-from croncord.domain.run import NO_FILES, Attempt, LogInfo, Messages, Run
+from croncord.domain.runs.gates import GATES, Source, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
+from croncord.domain.runs.policy import retry_delay_seconds
+from croncord.domain.runs.record import NO_FILES, Attempt, LogInfo, Messages, Run
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import (
     AssignRuns,

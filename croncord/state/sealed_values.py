@@ -2,7 +2,7 @@
 """Everything in the state that is sealed with a key of the cluster secret, under one name each.
 
 A secret is known by its own name; channels, calendars, the mail password and the heartbeat by the names under which
-`croncord.domain.notification` seals them, which have a colon and so cannot be a secret's.
+`croncord.domain.notifications.model` seals them, which have a colon and so cannot be a secret's.
 """
 
 from collections.abc import Iterator
@@ -10,7 +10,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from croncord.domain.notification import CALENDAR_SEAL, CHANNEL_SEAL, HEARTBEAT_SEAL, SMTP_SEAL
+from croncord.domain.notifications.model import (
+    CALENDAR_SEAL,
+    CHANNEL_SEAL,
+    HEARTBEAT_SEAL,
+    SMTP_SEAL,
+)
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.state.access_commands import Reseal
 from croncord.state.notify_tables import NOTIFY_KEY

@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """What the commands about settings do to the state."""
 
-from croncord.domain.gates import gates_of
-from croncord.domain.lifecycle import Reason
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason
 from croncord.state.commands import InitCluster, PauseCluster, SetLabelLimits
 from croncord.state.endings import skip_pending
 from croncord.state.state import ClusterState, Outcome, refuse

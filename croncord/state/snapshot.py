@@ -10,14 +10,14 @@ from typing import Any
 
 import msgspec
 
-from croncord.domain.audit_chain import ChainHead
-from croncord.domain.credentials import JobAddress, Link, Secret, Token, User
-from croncord.domain.delay_alert import Delays
-from croncord.domain.external_runs import ExternalRuns
-from croncord.domain.job_result import JobResult
+from croncord.domain.audit.hash_chain import ChainHead
+from croncord.domain.auth.credentials import JobAddress, Link, Secret, Token, User
+from croncord.domain.jobs.result import JobResult
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
-from croncord.domain.notification import Channel, Delivery, NotifySettings, Watch
-from croncord.domain.run import Flow, Run
+from croncord.domain.notifications.delay_alert import Delays
+from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
+from croncord.domain.runs.external import ExternalRuns
+from croncord.domain.runs.record import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.interning import SharedParts
 from croncord.state.state import ClusterState

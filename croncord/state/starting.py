@@ -5,11 +5,11 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.eligibility import exclusions, is_leaving, may_run
-from croncord.domain.gates import QUEUE_MAX, gates_of, stopping_pause
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.jobs.eligibility import exclusions, is_leaving, may_run
 from croncord.domain.model import Job, script_sha256
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.approval_rules import ask_for_approval, needs_approval
 from croncord.state.command import Command
 from croncord.state.state import ClusterState
@@ -72,7 +72,7 @@ def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool
 def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
     """Return the run records for a new run, active or skipped, after pauses, queue limit and approval.
 
-    The planner applies the other gates of `croncord.domain.gates` when the run is due to start.
+    The planner applies the other gates of `croncord.domain.runs.gates` when the run is due to start.
     """
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):

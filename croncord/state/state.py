@@ -13,11 +13,11 @@ from typing import Any, TypeVar
 import msgspec
 from sortedcontainers import SortedDict, SortedList
 
-from croncord.domain.audit import AuditEntry
-from croncord.domain.audit_chain import ChainHead
-from croncord.domain.credentials import Account, JobAddress, Link, Secret, Token, User
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.hash_chain import ChainHead
+from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
-from croncord.domain.run import Flow, Run
+from croncord.domain.runs.record import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.job_versions import JobVersions, needed_versions
 from croncord.state.open_runs import OpenRuns
@@ -67,7 +67,7 @@ class ClusterState(OpenRuns):
         self.session_key = b""
         self.paused = False
         self.level = 1
-        """Which fields, commands and rules count; see `croncord.domain.level`."""
+        """Which fields, commands and rules count; see `croncord.domain.feature_level`."""
         self.term = 0
         """Newest term a leader's decision was accepted from."""
         self.fence = 0

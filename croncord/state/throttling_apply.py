@@ -4,10 +4,10 @@
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.notification import Notice
-from croncord.domain.notify_rules import channels_of, kinds_of
-from croncord.domain.run import run_id
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.domain.runs.record import run_id
 from croncord.state.access_commands import RecordThrottling
 from croncord.state.alerts import post
 from croncord.state.job_addresses_apply import use_job_address

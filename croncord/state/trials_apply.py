@@ -7,8 +7,8 @@ claimed and started as any other, and nothing follows from its end: that takes a
 
 import msgspec
 
-from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.state.jobs_apply import wrong_secret
 from croncord.state.starting import new_run
 from croncord.state.state import ClusterState, Outcome, refuse

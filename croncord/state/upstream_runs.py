@@ -3,8 +3,8 @@
 
 from collections.abc import Callable
 
-from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 
 FindRun = Callable[[str], Run | None]
 

@@ -6,9 +6,9 @@ what these need.
 
 from collections.abc import Callable, Iterable
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, Node
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Orders
 from croncord.state.overlapping import running_beside

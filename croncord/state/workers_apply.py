@@ -6,9 +6,9 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Node, RemovedNode, join_names
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.reservations import unassign_refused
 from croncord.state.state import ClusterState, Outcome, refuse

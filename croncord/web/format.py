@@ -11,7 +11,7 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.schedule import zone_info
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
@@ -126,7 +126,7 @@ _EXITS = MappingProxyType(
 
 
 _TOLD_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
-"""As `croncord.domain.run_history.when` writes it."""
+"""As `croncord.domain.runs.explanation.when` writes it."""
 
 _kept = lru_cache(maxsize=4096)
 """For times: a page that is looked at asks for the same ones every few seconds."""

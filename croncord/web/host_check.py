@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from croncord.domain.public_address import DEFAULT_PORTS, host_and_port
+from croncord.domain.public_url import DEFAULT_PORTS, host_and_port
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.web.auth import SAFE_METHODS
 from croncord.web.parts import SERVICES, SITE

@@ -14,9 +14,9 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.cluster import ClusterClock
-from croncord.domain.audit_check import Anchor, ChainReport
+from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.model import FreezeOrder
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import (
     CronCordError,
     Forbidden,

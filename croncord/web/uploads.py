@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from croncord.domain.job_fields import value_of
+from croncord.domain.jobs.field_table import value_of
 from croncord.service import Caller
 from croncord.web.forms import NO_FILES_LIMIT, brings_files, limit_form
 from croncord.web.parts import SERVICES

@@ -14,7 +14,7 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
-from croncord.domain.public_address import DEFAULT_PORTS, PublicAddress, public_address
+from croncord.domain.public_url import DEFAULT_PORTS, PublicAddress, public_address
 from croncord.net.addresses import Network
 from croncord.web.parts import SERVICES, SITE
 

@@ -4,7 +4,7 @@ import pytest
 from browser_window import expect
 from sample_services import ADMIN, PASSWORD
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 NO_SCRIPTS = {"java_script_enabled": False}

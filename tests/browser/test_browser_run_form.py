@@ -3,7 +3,7 @@
 import pytest
 from browser_window import expect
 
-from croncord.domain.run import PARAMETER_SEAL
+from croncord.domain.runs.record import PARAMETER_SEAL
 from croncord.node.vault import SecretVault
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]

@@ -6,7 +6,7 @@ from mixed_fleet import PATIENCE, MixedFleet
 from notice_servers import http_sink
 from releases import releases
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 
 pytestmark = pytest.mark.cluster
 

@@ -29,8 +29,8 @@ with _instrumented:
 
     from croncord.calendar_files import Request
     from croncord.crontab.reader import read_crontab
+    from croncord.domain.jobs.validation import read_job
     from croncord.domain.runs.annotations import MessageReader
-    from croncord.domain.validation import read_job
     from croncord.errors import CronCordError
     from croncord.importing.job_texts import parse
     from croncord.logs.blocks import BlockHeader, decode_block, decode_header, encode_block

@@ -6,7 +6,7 @@ LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
 HARMLESS = {"croncord", "croncord.raft", "croncord.errors"}
 """Used there, and nothing in them is agreed on or computed."""
 AUDIT = {
-    "croncord.domain.audit",
+    "croncord.domain.audit.entry",
     "croncord.state.audit",
     "croncord.state.audit_chain",
     "croncord.state.audit_values",

@@ -2,7 +2,7 @@
 
 The path begins with the tag of a command or the name of a table. Classes have no names here: they are
 not on the disk. The level is the one that a field or command needs, and the last part gives the levels of
-single values (see `croncord.domain.level`); before there were levels all is 1.
+single values (see `croncord.domain.feature_level`); before there were levels all is 1.
 """
 
 import json

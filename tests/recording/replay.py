@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 from croncord.state.apply import apply
 from croncord.state.commands import AnyCommand, decode_command
 from croncord.state.image import decode_image

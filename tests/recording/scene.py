@@ -9,9 +9,9 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 from replay import Step
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Job, JobSpec, Node
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.apply import apply
 from croncord.state.command import LeaderCommand
 from croncord.state.commands import (

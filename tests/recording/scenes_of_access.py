@@ -5,9 +5,9 @@ from datetime import timedelta
 from scene import NOON, Scene, at, node, scene
 from scenes_of_jobs import secret, webhook
 
-from croncord.domain.credentials import Account, Grant, Link, Token, User
+from croncord.domain.auth.credentials import Account, Grant, Link, Token, User
 from croncord.domain.model import JoinToken, RemovedNode, SavedView, Target
-from croncord.domain.notification import Heartbeat, NotifySettings, Smtp
+from croncord.domain.notifications.model import Heartbeat, NotifySettings, Smtp
 from croncord.state.access_commands import (
     AdmitUser,
     ChangePassword,

@@ -4,8 +4,7 @@ from datetime import timedelta
 
 from scene import MINUTE, NOON, Scene, at, node, scene
 
-from croncord.domain.credentials import Secret
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import (
     CalendarSpec,
     Dependency,
@@ -17,7 +16,8 @@ from croncord.domain.model import (
     Retries,
     Target,
 )
-from croncord.domain.notification import Channel, Notify
+from croncord.domain.notifications.model import Channel, Notify
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.access_commands import PutSecret
 from croncord.state.commands import (
     DecideTicks,

@@ -3,9 +3,9 @@
 from scene import NOON, Scene, scene
 from scenes_of_jobs import webhook
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Retries, Target
-from croncord.domain.notification import Delivery, Notice, Notify, NotifySettings
+from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.commands import (
     Backfill,
     DeleteChannel,

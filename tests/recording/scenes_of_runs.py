@@ -4,9 +4,9 @@ from datetime import timedelta
 
 from scene import MINUTE, Scene, node, scene
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Retries, Target
-from croncord.domain.run import LogInfo, Messages, Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import LogInfo, Messages, Run
 from croncord.state.commands import (
     AssignRuns,
     Backfill,

@@ -8,8 +8,7 @@ from scenes_of_jobs import webhook
 from scenes_of_notices import listened
 from scenes_of_runs import lost
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import (
     CalendarSource,
     CalendarSpec,
@@ -22,8 +21,9 @@ from croncord.domain.model import (
     SavedView,
     Target,
 )
-from croncord.domain.notification import Notify, NotifySettings, ReportPlan, Route
-from croncord.domain.run import GivenSecret, LogInfo, Run, RunFiles
+from croncord.domain.notifications.model import Notify, NotifySettings, ReportPlan, Route
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import GivenSecret, LogInfo, Run, RunFiles
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 from croncord.state.clock_commands import BeginLaterRuns
 from croncord.state.commands import (

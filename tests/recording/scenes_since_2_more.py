@@ -6,11 +6,11 @@ from scene import NOON, Scene, scene
 from scenes_of_notices import listened
 from scenes_of_runs import lost
 
-from croncord.domain.credentials import JobAddress, Link
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import JobAddress, Link
 from croncord.domain.model import CalendarSource, CalendarSpec, Dependency, Job, Retries, Target
-from croncord.domain.notification import Notify
-from croncord.domain.run import GivenSecret
+from croncord.domain.notifications.model import Notify
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import GivenSecret
 from croncord.state.access_commands import (
     EndAllSessions,
     EndSession,

@@ -3,8 +3,8 @@
 from scene import MINUTE, NOON, Scene, scene
 from scenes_of_notices import listened
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.backfill_commands import Backfill
 from croncord.state.notify_commands import MissedDeadline, RaiseAlarms
 

@@ -2,10 +2,10 @@
 
 from scene import MINUTE, Scene, scene
 
-from croncord.domain.credentials import Grant, JobAddress, Token, User
-from croncord.domain.lifecycle import RunState
+from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
 from croncord.domain.model import Dependency, Parameter, Target
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.state.access_commands import (
     PutJobAddress,
     PutToken,

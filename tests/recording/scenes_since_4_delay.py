@@ -5,7 +5,7 @@ from datetime import timedelta
 from scene import Scene, scene
 from scenes_of_notices import listened
 
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.notify_commands import RaiseAlarms
 
 

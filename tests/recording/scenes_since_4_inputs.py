@@ -3,7 +3,7 @@
 from scene import MINUTE, Scene, scene
 
 from croncord.domain.model import Parameter
-from croncord.domain.run import Messages
+from croncord.domain.runs.record import Messages
 from croncord.state.clock_commands import BeginLaterRuns
 
 

@@ -3,7 +3,7 @@
 from scene import Scene, scene
 from scenes_of_notices import listened
 
-from croncord.domain.credentials import JobAddress, Token
+from croncord.domain.auth.credentials import JobAddress, Token
 from croncord.state.access_commands import PutJobAddress, PutToken, RecordThrottling, RecordTokenUse
 from croncord.state.commands import TriggerRun
 

@@ -4,9 +4,9 @@ import msgspec
 from scene import Scene, scene
 from scenes_of_notices import listened
 
-from croncord.domain.credentials import JobAddress
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Job, Notify
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 from croncord.state.ping_commands import AttachPingLog, CheckExternalRuns, PingUrlCheck, RecordPing
 

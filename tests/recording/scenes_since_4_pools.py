@@ -2,8 +2,8 @@
 
 from scene import Scene, node, scene
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, Target
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.commands import MarkNodes, PutNode, RemoveNode
 from croncord.state.worker_commands import ReserveNode
 

@@ -2,8 +2,8 @@
 
 from scene import Scene, scene
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Target
+from croncord.domain.runs.lifecycle import Reason, RunState
 
 
 @scene

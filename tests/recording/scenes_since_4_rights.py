@@ -3,7 +3,7 @@
 from scene import Scene, scene
 
 from croncord.domain.model import Dependency, Job, Parameter
-from croncord.domain.run import GivenSecret
+from croncord.domain.runs.record import GivenSecret
 from croncord.state.commands import DeleteJob, PutJob
 
 

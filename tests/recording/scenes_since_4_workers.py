@@ -2,9 +2,9 @@
 
 from scene import NOON, Scene, at, node, scene
 
-from croncord.domain.credentials import Secret, User
+from croncord.domain.auth.credentials import Secret, User
 from croncord.domain.model import JoinToken
-from croncord.domain.run import GivenSecret
+from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, seal_name
 from croncord.state.access_commands import PutSecret, PutUser, Reseal, Resealed
 from croncord.state.commands import (

@@ -3,10 +3,10 @@
 import msgspec
 from scene import Scene, scene
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Parameter, Target
-from croncord.domain.run import GivenSecret, Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import GivenSecret, Run
 from croncord.state.access_commands import PutJobAddress
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import PauseCluster, PauseJob, PutJob

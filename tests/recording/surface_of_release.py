@@ -21,9 +21,9 @@ import croncord
 from croncord import __main__, errors
 from croncord.cli.main import noun_parser, root_parser
 from croncord.config.settings import Settings
-from croncord.domain.job_schema import file_schema
-from croncord.domain.notification import Notice
-from croncord.domain.notification_text import payload
+from croncord.domain.jobs.schema import file_schema
+from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.text import payload
 from croncord.web.api.openapi import describe
 from croncord.web.api.table import ENDPOINTS
 from croncord.web.errors import problem_of

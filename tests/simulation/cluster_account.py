@@ -10,9 +10,9 @@ from datetime import datetime
 from cluster_telling import seconds
 from cluster_watch import WATCHES, Dependents
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Job, JobSpec, SetBack
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.raft import applier
 from croncord.state.clock_commands import RescheduleJobs

@@ -13,8 +13,8 @@ import msgspec
 from cluster_loop import LIFE
 from cluster_machine import SimulatedRunner
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.ticks import ticks_after, undecided_ticks
+from croncord.domain.jobs.scheduled_times import ticks_after, undecided_ticks
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError
 from croncord.node import agent, result_queue, starter
 from croncord.node.agent_journal import Note

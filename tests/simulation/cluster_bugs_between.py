@@ -7,7 +7,7 @@ from cluster_machine import SimulatedJournal
 from cluster_raft import Member
 from msgspec import structs
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.ledger_fill import LedgerFiller
 from croncord.node import agent
 from croncord.scheduler import lock_queue, pending_runs, ticks

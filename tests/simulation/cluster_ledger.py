@@ -13,8 +13,8 @@ from itertools import pairwise
 
 import msgspec
 
-from croncord.domain.run import Run
-from croncord.domain.run_summary import RunSummary, summary_of
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.logs.ledger_rows import day_of_id, matches
 from croncord.protocol.ports import RunFilter
 

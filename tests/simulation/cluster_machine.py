@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from croncord.domain.run import LogInfo, Messages
+from croncord.domain.runs.record import LogInfo, Messages
 from croncord.errors import Conflict, NotFound, StoreError
 from croncord.node.agent_journal import Note
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd

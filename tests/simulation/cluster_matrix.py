@@ -7,7 +7,7 @@ from cluster_jobs import OVERLAPS
 from cluster_machine import Witness
 from cluster_world import World
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 
 COMBINATIONS = list(product(("skip", "run_once", "run_all"), OVERLAPS, ("most", "least")))
 STEP_SECONDS = 5

@@ -9,8 +9,8 @@ from cluster_rules import was_lost
 from cluster_telling import seconds, told
 from cluster_watch import is_tick
 
-from croncord.domain.lifecycle import Reason, RunState
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 
 Found = Iterator[tuple[str, str]]
 

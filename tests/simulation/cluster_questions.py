@@ -10,10 +10,10 @@ from cluster_machine import Witness
 from cluster_telling import seconds
 from cluster_watch import is_named, is_tick
 
-from croncord.domain.lifecycle import Trigger
 from croncord.domain.model import Target
-from croncord.domain.policy import matches
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.policy import matches
+from croncord.domain.runs.record import Run
 from croncord.schedule import compile_all
 from croncord.state.commands import DecideTicks, SetLabelLimits
 from croncord.state.jobs_apply import timing

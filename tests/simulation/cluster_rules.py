@@ -9,8 +9,8 @@ from cluster_questions import due_ticks, left_out
 from cluster_telling import seconds, told
 from cluster_watch import is_tick
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.state.commands import Backfill
 
 Found = Iterator[tuple[str, str]]

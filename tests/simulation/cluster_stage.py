@@ -14,9 +14,9 @@ from cluster_workload import Call, People, put
 from cluster_world import SimulatedNode, World
 from datadriven import Command
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec, Misfire, Retries, Target
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run, run_id
 from croncord.protocol.ports import LogKey
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, RequestKill, TriggerRun

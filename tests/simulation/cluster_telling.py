@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 from cluster_machine import Witness
 
-from croncord.domain.run import Run
+from croncord.domain.runs.record import Run
 
 EPOCH = datetime(2026, 11, 24, 11, 59, 30, tzinfo=UTC)
 """True time at the beginning of a simulation."""

@@ -35,9 +35,9 @@ from cluster_watch import is_named, is_tick
 from cluster_world import Violation
 from cluster_world import later_than as _later_than
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import JobSpec
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, encode_command
 
 LATE_AFTER_SECONDS = 30.0

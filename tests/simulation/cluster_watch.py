@@ -11,10 +11,10 @@ from itertools import pairwise
 
 from cluster_telling import told
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import CalendarSpec, Job, SetBack
-from croncord.domain.policy import matches
-from croncord.domain.run import Run, milliseconds, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.policy import matches
+from croncord.domain.runs.record import Run, milliseconds, run_id
 from croncord.state.clock_commands import RescheduleJobs
 from croncord.state.commands import (
     AnyCommand,

@@ -9,10 +9,10 @@ from itertools import islice
 from cluster_jobs import CALENDARS, LABEL, JobMaker
 from cluster_world import SimulatedNode, World
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.scheduled_times import first_tick, ticks_after
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import run_id
-from croncord.domain.ticks import first_tick, ticks_after
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import run_id
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.service.state_client import StateClient
 from croncord.state.commands import (

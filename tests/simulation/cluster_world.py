@@ -25,10 +25,10 @@ from cluster_raft import Disk, Member
 from cluster_telling import EPOCH
 
 from croncord.clock.cluster import ClockReading, ClusterClock
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger_fill import LedgerFiller

@@ -12,9 +12,9 @@ from cluster_telling import told
 from cluster_workload import People
 from cluster_world import World
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, JobSpec
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run, run_id
 from croncord.state.commands import AnyCommand, PutJob, TriggerRun
 from croncord.state.flow_commands import ContinueFlow
 

@@ -2,8 +2,10 @@
 
 from msgspec import structs
 
-from croncord.domain import alert_rules, job_result, outcome
-from croncord.domain.lifecycle import Reason
+from croncord.domain.jobs import result
+from croncord.domain.notifications import alert_rules
+from croncord.domain.runs import outcome
+from croncord.domain.runs.lifecycle import Reason
 from croncord.scheduler import lock_queue, pending_runs, ticks
 from croncord.service.flows import FlowService, run_record
 from croncord.service.run_request import RunRequest
@@ -13,7 +15,7 @@ from croncord.state.state import ClusterState
 
 def job_state_is_that_of_one_node(patch) -> None:
     """The run with the highest ID stands for all nodes."""
-    patch(job_result, "worst_entry", lambda runs: max(runs, key=lambda it: it.id, default=None))
+    patch(result, "worst_entry", lambda runs: max(runs, key=lambda it: it.id, default=None))
 
 
 def wait_result_is_that_of_one_node(patch) -> None:

@@ -26,7 +26,7 @@ from workflow_history import PARAMETER, Execution, History
 from workflow_jobs import PERIOD_SECONDS, random_jobs
 from workflow_workload import Users, parse_time
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
 
 ACTIVE_SECONDS = 60.0

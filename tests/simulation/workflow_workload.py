@@ -12,7 +12,7 @@ from workflow_cluster import ServiceWorld
 from workflow_history import PARAMETER, History, Pause, Request, RunRecord, Status
 from workflow_jobs import DAY_SECONDS, api_fields
 
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
 from croncord.service import Caller, Services
 from croncord.service.people import NODES_TOKEN

@@ -26,8 +26,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "simulation"))
 from cluster_loop import simulate
 from cluster_world import SimulatedNode, World
 
+from croncord.domain.jobs.scheduled_times import first_undecided
 from croncord.domain.model import JobSpec
-from croncord.domain.ticks import first_undecided
 from croncord.state.commands import PutJob
 from croncord.state.requests import AppliedRequests
 

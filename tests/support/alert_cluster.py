@@ -5,10 +5,10 @@ from datetime import timedelta
 import msgspec
 from builders import NOON, Cluster
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Dependency
-from croncord.domain.notification import Channel, NotifySettings
-from croncord.domain.notification_text import headline
+from croncord.domain.notifications.model import Channel, NotifySettings
+from croncord.domain.notifications.text import headline
+from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations
 from croncord.notify.notifier import alarms

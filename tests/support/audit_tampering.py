@@ -6,9 +6,9 @@ import lmdb
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.audit import AuditEntry
-from croncord.domain.audit_chain import entry_hash
-from croncord.domain.run import milliseconds
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.hash_chain import entry_hash
+from croncord.domain.runs.record import milliseconds
 from croncord.logs.keys import pack_number, with_check, without_check
 
 

@@ -2,11 +2,11 @@
 
 from datetime import UTC, datetime, timedelta
 
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import LEVEL
+from croncord.domain.jobs.scheduled_times import first_undecided
 from croncord.domain.model import Job, JobSpec, Node
-from croncord.domain.run import Run, run_id
-from croncord.domain.ticks import first_undecided
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run, run_id
 from croncord.protocol.vitals import RunningScripts, Vitals
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan

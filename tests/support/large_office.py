@@ -7,10 +7,10 @@ from many_jobs import row
 from msgspec.structs import replace
 from sample_services import ADMIN
 
-from croncord.domain.lifecycle import RunState, Trigger
+from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Dependency
-from croncord.domain.run import run_id
-from croncord.domain.ticks import ticks_after
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import run_id
 
 SCRIPT = "#!/bin/sh\n" + "pg_dump --format=custom customers | gzip > /backups/customers.gz\n" * 31
 QUEUED_JOBS = 10

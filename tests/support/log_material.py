@@ -4,7 +4,7 @@ import itertools
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
-from croncord.domain.run import run_id
+from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
 from croncord.protocol.log_frames import END, STDERR, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey

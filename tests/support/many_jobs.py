@@ -5,8 +5,8 @@ from datetime import timedelta
 import msgspec
 from sample_services import ADMIN
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.run import LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, run_id
 
 LONG = "what copies the invoices of shop %05d to the vault"
 """Fifty characters."""

@@ -7,11 +7,11 @@ import msgspec
 from builders import NOON, node
 
 from croncord.clock import ManualClock
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
-from croncord.domain.notification import Channel, NotifySettings
-from croncord.domain.run import run_id
+from croncord.domain.notifications.model import Channel, NotifySettings
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import run_id
 from croncord.notify.notifier import Notifier
 from croncord.notify.webhook import DeliveryError, Receipt
 from croncord.raft.solo import SoloReplica

@@ -6,7 +6,7 @@ from builders import NOON, running_scripts
 from sample_services import ADMIN, Office, fast_directory
 
 from croncord.clock import ManualClock
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.notify.deadlines import Deadlines
 from croncord.notify.expecting import Expectations
 from croncord.notify.notifier import alarms

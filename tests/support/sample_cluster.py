@@ -6,9 +6,9 @@ from left_files import leave
 from many_jobs import row
 from sample_services import ADMIN, OPERATOR, STDERR
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import CalendarSource, CalendarSpec, Period
-from croncord.domain.run import Messages
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Messages
 from croncord.protocol.ports import LogKey
 from croncord.service.given_files import GivenFile
 from croncord.state.commands import PutCalendar

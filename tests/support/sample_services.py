@@ -11,11 +11,11 @@ from pathlib import Path
 
 from croncord.clock import SystemClock
 from croncord.daemon.audit_writer import AuditWriter
-from croncord.domain.credentials import User
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import RunState
+from croncord.domain.auth.credentials import User
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import LogInfo
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore

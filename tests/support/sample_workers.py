@@ -4,7 +4,7 @@ import msgspec
 from builders import node, vitals
 from sample_services import ADMIN
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.node.vault import SecretVault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.worker_keys import WorkerKeys

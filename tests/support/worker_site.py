@@ -10,7 +10,7 @@ from waiting import eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.model import JobSpec, Node
-from croncord.domain.run import run_id
+from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.agent import Agent
 from croncord.node.agent_journal import VolatileJournal

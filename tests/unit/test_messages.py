@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.run import Messages
 from croncord.domain.runs.annotations import NAMES_MAX, NOTICES_MAX, MessageReader
+from croncord.domain.runs.record import Messages
 from croncord.protocol.script_outputs import LINE_BYTES_MAX, REJECTED_MAX, UNNAMED
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.run import Messages
+from croncord.domain.runs.record import Messages
 from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Outputs
 
 NAMES_MAX: Final = 50

@@ -16,7 +16,7 @@ from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 from pysyncobj.poller import createPoller
 from pysyncobj.transport import Transport
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import DuplicateMember
 from croncord.raft.engine.membership import voter
 from croncord.raft.engine.pysyncobj_base import Halted

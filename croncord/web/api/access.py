@@ -7,8 +7,8 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
-from croncord.domain.preview import iso_utc
 from croncord.service.access import LINK_SECONDS, PasswordChange
 from croncord.service.created_credentials import CreatedCredentials
 from croncord.service.people import NewToken, NewUser, UserChange

@@ -4,7 +4,7 @@ from typing import Any
 
 import msgspec
 
-from croncord.domain.credentials import Grant, Scope
+from croncord.domain.auth.credentials import Grant, Scope
 from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
 from croncord.service.backfills import BackfillView

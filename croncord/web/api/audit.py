@@ -12,8 +12,8 @@ from typing import Literal
 import msgspec
 from aiohttp import web
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.audit_check import parse_anchor
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.audit.verification import parse_anchor
 from croncord.domain.model import Value
 from croncord.service.audit_verify import Verification
 from croncord.service.views import Json, Time, View

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from croncord.domain.parameters import as_text
+from croncord.domain.jobs.parameters import as_text
 from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
 from croncord.text.parsing import exact_number

@@ -11,7 +11,7 @@ from typing import Any, Generic, Literal, TypeVar, get_origin
 import msgspec
 from aiohttp import web
 
-from croncord.domain.credentials import Role
+from croncord.domain.auth.credentials import Role
 from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed

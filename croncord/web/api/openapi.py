@@ -12,9 +12,9 @@ from aiohttp import web
 
 from croncord import __version__
 from croncord.domain.fields import field_types
-from croncord.domain.job_schema import one_or_many
+from croncord.domain.jobs.parameters import JSON_FIELD
+from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
-from croncord.domain.parameters import JSON_FIELD
 from croncord.service.views import JobFacts, Json
 from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_answer
 from croncord.web.errors import Problem

@@ -5,8 +5,8 @@ from datetime import datetime
 
 from aiohttp import web
 
+from croncord.domain.jobs.schedule_preview import Preview
 from croncord.domain.model import DstPolicy, Value
-from croncord.domain.preview import Preview
 from croncord.web.api.endpoint import Call, Endpoint, json_answer
 
 

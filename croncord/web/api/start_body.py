@@ -3,8 +3,8 @@
 from typing import Any, TypeVar
 
 from croncord.domain.fields import read_fields
+from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.model import Value
-from croncord.domain.parameters import JSON_FIELD
 from croncord.service.given_files import Files
 from croncord.service.idempotency import note_content
 from croncord.web import auth

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.lifecycle import Reason
 from croncord.domain.model import join_names
-from croncord.domain.outcome import StepOutcome, WorkflowOutcome
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
 from croncord.service.caller import Caller
 from croncord.service.job_troubles import TroubledJob

@@ -4,8 +4,8 @@ from typing import Any
 
 from aiohttp import web
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.preview import iso_utc
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid
 from croncord.web import auth
 from croncord.web.pages.frame import Frame

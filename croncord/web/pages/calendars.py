@@ -11,8 +11,8 @@ from urllib.parse import quote
 from aiohttp import web
 
 from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import CalendarSpec
-from croncord.domain.preview import iso_utc
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.schedule import zone_info, zone_names
 from croncord.service.caller import Caller

@@ -6,7 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from croncord.domain.health import voters_in
-from croncord.domain.preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.service.caller import Caller
 from croncord.service.views import Json
 from croncord.tls.node_certificate import WARN_SECONDS

@@ -5,9 +5,9 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.jobs.validation import tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
-from croncord.domain.notification import JOB_KINDS
-from croncord.domain.validation import tidy_script
+from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
     Conflict,
     CronCordError,

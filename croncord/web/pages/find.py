@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from croncord.domain.credentials import Role
+from croncord.domain.auth.credentials import Role
 from croncord.service.caller import Caller
 from croncord.web import auth
 from croncord.web.format import job_state

@@ -16,8 +16,8 @@ from jinja2.runtime import Context
 
 import croncord
 from croncord.clock.pacing import checkpoint
-from croncord.domain import job_fields
-from croncord.domain.approval_text import quoted
+from croncord.domain.jobs import field_table
+from croncord.domain.runs.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
 from croncord.protocol.ports import RunLogs
 from croncord.schedule import zone_info
@@ -181,7 +181,7 @@ class Frame:
             "note": "" if is_refresh(request) else unquote(request.cookies.get(NOTE, ""))[:3000],
             "croncord_version": croncord.__version__,
             "fmt": format,
-            "job_fields": job_fields,
+            "job_fields": field_table,
             "charts": charts,
         }
 

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from croncord.domain.lifecycle import OPEN_STATES, RunState
-from croncord.domain.outcome import newest_in_slots, worst_state
-from croncord.domain.preview import iso_utc
-from croncord.domain.run_summary import RunSummary
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.outcome import newest_in_slots, worst_state
+from croncord.domain.runs.summary import RunSummary
 from croncord.service.caller import Caller
 from croncord.service.services import Services
 

@@ -6,7 +6,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from croncord.domain.job_fields import with_usual
+from croncord.domain.jobs.field_table import with_usual
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.durations import durations
 from croncord.web.forms import form_of

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from croncord.domain.job_fields import FIELDS, Kind, fields_of_kind, value_of
-from croncord.domain.validation import READ_ONLY, tidy_script
+from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value_of
+from croncord.domain.jobs.validation import READ_ONLY, tidy_script
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text
 from croncord.text.parsing import bare, pair_in, pairs_in, pairs_text, quoted, seconds_in, words_in

@@ -5,7 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
-from croncord.domain.run_summary import RunSummary
+from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
 from croncord.service.caller import Caller
 from croncord.service.jobs import JOB_STATES

@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from croncord.domain.channel_kinds import KINDS
-from croncord.domain.notification import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
-from croncord.domain.webhook_body import NAMES
+from croncord.domain.notifications.body_template import NAMES
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
 from croncord.text.parsing import route_entries, routes_in, seconds_in, words_in
 from croncord.web import auth

@@ -8,10 +8,10 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.health import voters_in
-from croncord.domain.job_result import TROUBLES
-from croncord.domain.lifecycle import RunState
-from croncord.domain.preview import iso_utc
-from croncord.domain.run import Run
+from croncord.domain.jobs.result import TROUBLES
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.job_troubles import FOR

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import FieldError, Invalid
 from croncord.text.parsing import words_in
 

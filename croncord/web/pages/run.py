@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from croncord.domain.lifecycle import OPEN_STATES
+from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.web import auth
 from croncord.web.durations import usual

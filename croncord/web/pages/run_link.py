@@ -5,9 +5,9 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.job_fields import value_of
+from croncord.domain.jobs.field_table import value_of
+from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import Parameter
-from croncord.domain.parameters import read_value
 from croncord.errors import FieldError
 
 _OPTIONS: Final = frozenset({"run", "continue", "node", "at"})

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from croncord.domain.job_fields import value_of
+from croncord.domain.jobs.field_table import value_of
 from croncord.errors import FieldError, Invalid
 from croncord.service.caller import Caller
 from croncord.service.given_files import Files

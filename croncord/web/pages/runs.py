@@ -5,7 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
 from croncord.service.filters import values_of
 from croncord.service.runs import Skipped

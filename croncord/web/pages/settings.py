@@ -8,8 +8,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from croncord.domain.created_credentials import leftovers
-from croncord.domain.credentials import Role, Scope
+from croncord.domain.auth.credentials import Role, Scope
+from croncord.domain.auth.offboarding import leftovers
 from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.service import Caller

@@ -7,8 +7,8 @@ import pytest
 from many_nodes import crowd_of_nodes
 
 from croncord.cli.cluster import level_words, quorum_words
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.health import judge
-from croncord.domain.level import LEVEL
 from croncord.service import Caller
 from croncord.state.commands import PutNode
 

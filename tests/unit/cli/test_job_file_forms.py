@@ -4,10 +4,10 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from croncord.cli.jobfile import read_jobs
-from croncord.domain.job_schema import job_schema
+from croncord.domain.jobs.input_fields import misplaced_field_warnings
+from croncord.domain.jobs.schema import job_schema
+from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Dependency
-from croncord.domain.validation import read_job
-from croncord.domain.written_fields import misplaced_field_warnings
 from croncord.errors import ConfigError, Invalid
 
 YAML = "name: t\nscript: 'true'\n"

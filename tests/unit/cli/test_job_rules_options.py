@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.domain.written_fields import dependency
+from croncord.domain.jobs.input_fields import dependency
 
 
 @pytest.fixture

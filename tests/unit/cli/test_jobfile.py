@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from croncord.cli.jobfile import names_left_out, read_jobs, write_jobs
-from croncord.domain.validation import read_job
+from croncord.domain.jobs.validation import read_job
 from croncord.errors import ConfigError, Invalid
 from croncord.importing.job_texts import parse
 from croncord.service.views import spec_json

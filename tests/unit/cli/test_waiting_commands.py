@@ -6,7 +6,7 @@ import pytest
 from waiting import HANG_SECONDS, eventually
 
 from croncord.cli.wait_for_workflow import _outcome_of_older_server
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service import flows
 from croncord.state.commands import ConcludeRuns, Conclusion
 

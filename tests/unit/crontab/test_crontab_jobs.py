@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.crontab import CRONS, Entry, Refusal, describe, job_fields, read_crontab
-from croncord.domain.validation import read_job
+from croncord.domain.jobs.validation import read_job
 from croncord.schedule import check_schedule
 
 USUAL = {"SHELL": "/bin/sh", "PATH": "/usr/bin:/bin"}

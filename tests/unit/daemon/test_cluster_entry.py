@@ -12,7 +12,7 @@ from croncord.config.settings import Settings, load_settings
 from croncord.daemon.cluster_entry import find_place, join
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import ConfigError, StartBlocked
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus

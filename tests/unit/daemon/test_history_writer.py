@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.daemon.history_writer import HistoryWriter
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.logs.ledger import RunLedger
 from croncord.state.state import ClusterState
 

@@ -22,7 +22,7 @@ from croncord.daemon import stopped_node
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.rejoining import join_token_commands
 from croncord.daemon.unpack import check_backup
-from croncord.domain.audit import AuditFilter
+from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden

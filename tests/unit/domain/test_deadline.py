@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.domain.deadline import deadline
-from croncord.domain.validation import read_job
+from croncord.domain.jobs.validation import read_job
+from croncord.domain.notifications.sla_deadline import deadline
 from croncord.errors import Invalid
 
 

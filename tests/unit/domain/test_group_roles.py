@@ -2,8 +2,8 @@
 
 import pytest
 
-from croncord.domain.credentials import Grant
-from croncord.domain.group_roles import GroupRole, parse_group_role, reach_of
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.auth.group_roles import GroupRole, parse_group_role, reach_of
 from croncord.errors import ConfigError
 
 RULES = [

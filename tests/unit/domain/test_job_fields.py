@@ -6,7 +6,7 @@ import pytest
 from msgspec import inspect
 
 from croncord.cli.job_fields import add_field_options
-from croncord.domain.job_fields import FIELDS, Kind, unusual
+from croncord.domain.jobs.field_table import FIELDS, Kind, unusual
 from croncord.domain.model import JobSpec
 from croncord.service.views import spec_json
 

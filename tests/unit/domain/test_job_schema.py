@@ -9,8 +9,8 @@ from jsonschema import Draft202012Validator
 
 from croncord.__main__ import main
 from croncord.cli.jobfile import read_jobs, write_jobs
-from croncord.domain.job_schema import file_schema, job_schema
-from croncord.domain.validation import read_job
+from croncord.domain.jobs.schema import file_schema, job_schema
+from croncord.domain.jobs.validation import read_job
 from croncord.errors import CronCordError, Invalid
 
 JOB = Draft202012Validator(job_schema())

@@ -4,10 +4,9 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Target
-from croncord.domain.notification import JOB_KINDS, Notify, NotifySettings, Route, Watch
-from croncord.domain.notify_rules import (
+from croncord.domain.notifications.model import JOB_KINDS, Notify, NotifySettings, Route, Watch
+from croncord.domain.notifications.routing import (
     channels_of,
     is_overdue,
     judge,
@@ -15,6 +14,7 @@ from croncord.domain.notify_rules import (
     started_anew,
     takes_too_long,
 )
+from croncord.domain.runs.lifecycle import RunState, Trigger
 
 DEFAULTS = NotifySettings()
 

@@ -5,10 +5,10 @@ from datetime import date
 import pytest
 
 from croncord.cli.job_fields import parameter
-from croncord.domain.job_schema import job_schema
+from croncord.domain.jobs.parameters import read_value
+from croncord.domain.jobs.schema import job_schema
+from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
-from croncord.domain.parameters import read_value
-from croncord.domain.validation import read_job
 from croncord.errors import Invalid
 
 JOB = {"name": "restore", "script": "true\n"}

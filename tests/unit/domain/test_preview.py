@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from croncord.domain.preview import iso_utc, preview
+from croncord.domain.jobs.schedule_preview import iso_utc, preview
 from croncord.errors import ScheduleError
 
 AFTER = datetime(2027, 3, 26, 12, tzinfo=UTC)

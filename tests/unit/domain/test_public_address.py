@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.domain.public_address import path_before_ours, public_address, wrong_public_url
+from croncord.domain.public_url import path_before_ours, public_address, wrong_public_url
 
 
 @pytest.mark.parametrize(

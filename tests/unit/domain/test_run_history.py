@@ -1,8 +1,16 @@
 import pytest
 from builders import Cluster, at
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.run_history import _DUE, _ENDINGS, REASONS, RULES, actor, explain_run, span
+from croncord.domain.runs.explanation import (
+    _DUE,
+    _ENDINGS,
+    REASONS,
+    RULES,
+    actor,
+    explain_run,
+    span,
+)
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 
 
 def test_every_reason_trigger_and_state_has_its_words():

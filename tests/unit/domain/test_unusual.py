@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from builders import NOON
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import LogInfo, Run, run_id
-from croncord.domain.unusual import alike, find
+from croncord.domain.notifications.anomalies import alike, find
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, run_id
 
 
 def run(seconds, lines=100, *, number=0, state="succeeded", **fields):

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from croncord.domain.jobs.validation import decode_script, read_job, tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, Misfire, Retries, Target
-from croncord.domain.validation import decode_script, read_job, tidy_script
 from croncord.errors import Invalid
 from croncord.service.views import spec_json
 

@@ -1,6 +1,6 @@
 """Names that other schedulers allow become names that jobs may have."""
 
-from croncord.domain.validation import look_alike_errors, name_errors
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.importing.found import free_name
 
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from log_material import a_key, end, numbered, out, text, write
 from shaky_disk import ask
 
-from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run, run_id
+from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore

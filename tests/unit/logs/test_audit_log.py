@@ -9,7 +9,7 @@ from sample_services import fast_directory
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.domain.audit import KEPT_DAYS, AuditEntry, AuditFilter
+from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
 from croncord.logs import audit_log
 from croncord.logs.audit_fill import AuditFiller

@@ -13,7 +13,7 @@ from test_log_retention import NOW, OtherLedger, row
 
 from croncord.clock import ManualClock
 from croncord.domain import model
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs import ledger as ledger_module
 from croncord.logs.job_limits import Keep

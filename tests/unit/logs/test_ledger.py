@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.run import Run, run_id
-from croncord.domain.run_summary import summary_of
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.summary import summary_of
 from croncord.logs import newest_rows
 from croncord.logs.ledger import RunLedger
 from croncord.logs.ledger_rows import PAIR, pack_run, unpack_run

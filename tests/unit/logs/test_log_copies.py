@@ -7,9 +7,9 @@ import pytest
 from builders import node as agreed_node
 from test_log_retention import row
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.policy import keepers
-from croncord.domain.run import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.record import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
 from croncord.logs.copies import FOLLOW_AFTER_SECONDS, CopyKeeper
 from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.commands import ClaimRuns, TriggerRun

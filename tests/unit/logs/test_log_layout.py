@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.run import run_id
+from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid, StoreError
 from croncord.logs import blocks, journal, keys
 from croncord.protocol.ports import LogKey

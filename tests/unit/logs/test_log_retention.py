@@ -11,8 +11,8 @@ from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.domain import model
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import LogInfo, Run, RunFiles, run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
 from croncord.logs.budget import Budget
 from croncord.logs.job_limits import Keep

@@ -11,7 +11,7 @@ from peer_server import Member
 from waiting import eventually
 
 from croncord.clock import SystemClock
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.logs.copies import CopyKeeper
 from croncord.logs.durability import Confirming

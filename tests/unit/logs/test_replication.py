@@ -9,7 +9,7 @@ from log_material import NOMINAL, a_key, end, framed, numbered, out, sizes, text
 from peer_server import members
 from waiting import eventually
 
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.logs import copying
 from croncord.logs.keys import day_of, pack

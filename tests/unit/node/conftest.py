@@ -16,9 +16,9 @@ from msgspec import structs
 from waiting import HANG_SECONDS, eventually, wait_until
 
 from croncord.clock import ManualClock, SystemClock
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import JobSpec
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import NoLeader, OutcomeUnknown, StoreError
 from croncord.node import launcher
 from croncord.node.agent import Agent

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from builders import Cluster
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, JobSpec
-from croncord.domain.run import LogInfo, RunFiles
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import LogInfo, RunFiles
 from croncord.errors import Unreachable
 from croncord.node.inputs import FETCH_SECONDS
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner

@@ -6,9 +6,9 @@ import pytest
 from builders import node
 from msgspec import structs
 
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Misfire
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.node.agent_journal import Note, VolatileJournal
 from croncord.node.scripted import Play
 from croncord.protocol.ports import LogKey

@@ -2,7 +2,7 @@
 
 from builders import node
 
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 
 
 async def test_a_member_without_jobs_starts_no_script_that_was_claimed_for_it(world):

@@ -12,8 +12,8 @@ import pytest
 from left_files import MEGABYTE, keep, leave, run_directory
 from waiting import eventually
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import GivenFiles, Run, RunFiles
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import GivenFiles, Run, RunFiles
 from croncord.errors import StoreError
 from croncord.node import left_files, order
 from croncord.protocol.artifacts import StoredFiles

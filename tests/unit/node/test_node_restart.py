@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import waiting
 
-from croncord.domain.run import run_id
+from croncord.domain.runs.record import run_id
 from croncord.node.kill import find_processes, marks_of, send
 
 NODE = """

@@ -13,7 +13,7 @@ from peer_server import SECRET, PeerServer, free_port
 from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import ManualClock, SystemClock
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import NotFound, Unreachable
 from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers import HttpPeers, RefusedCall

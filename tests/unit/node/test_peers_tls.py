@@ -10,7 +10,7 @@ from log_material import a_key, end, out, store_at, write
 from peer_server import SECRET, PeerServer
 
 from croncord.clock import SystemClock
-from croncord.domain.run import milliseconds
+from croncord.domain.runs.record import milliseconds
 from croncord.errors import Unreachable
 from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers import HttpPeers

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 from builders import Cluster
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.node.pressure import Room, pressure
 from croncord.node.scripted import Play
 

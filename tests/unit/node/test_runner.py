@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from waiting import eventually
 
-from croncord.domain.run import Messages
+from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound, StoreError
 from croncord.node import order, supervision
 from croncord.node.rundir import read_json

@@ -13,10 +13,10 @@ import pytest
 from waiting import eventually
 
 from croncord.clock import SystemClock
-from croncord.domain.credentials import Grant, Secret
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import Grant, Secret
 from croncord.domain.model import JobSpec, Node
-from croncord.domain.run import PARAMETER_SEAL, GivenSecret, Messages
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
 from croncord.node import inputs
 from croncord.node.agent import Agent

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import msgspec
 from left_files import keep, leave, run_directory
 
-from croncord.domain.lifecycle import RunState, Trigger
-from croncord.domain.run import Run, RunFiles
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, RunFiles
 from croncord.node.left_files import NAMED_MAX
 from croncord.node.upstream_files import download
 from croncord.protocol.ports import LogKey

@@ -3,7 +3,7 @@
 import pytest
 from builders import NOON
 
-from croncord.domain.credentials import Secret
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import JobSpec
 from croncord.errors import NotFound, StoreError
 from croncord.node.inputs import job_secrets

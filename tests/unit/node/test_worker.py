@@ -7,9 +7,9 @@ from peer_server import SECRET
 from waiting import HANG_SECONDS, eventually
 from worker_site import DISK, ME, Site, vitals
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import JobSpec
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, StoreError
 from croncord.node import attachment
 from croncord.node.outputs_at_members import OutputsAtMembers

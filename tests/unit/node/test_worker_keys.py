@@ -9,7 +9,7 @@ from peer_server import SECRET
 from waiting import HANG_SECONDS, eventually
 from worker_site import ME, Site
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
 from croncord.node import attachment
 from croncord.node.scripted import Play, ScriptedMachine

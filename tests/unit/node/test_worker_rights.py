@@ -8,17 +8,11 @@ from peer_server import SECRET
 from waiting import eventually
 from worker_site import DISK, ME, Site
 
-from croncord.domain.credentials import Secret
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.health import HealthCheck
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, JobSpec
-from croncord.domain.run import (
-    PARAMETER_SEAL,
-    GivenFiles,
-    GivenSecret,
-    Messages,
-    RunFiles,
-)
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, GivenSecret, Messages, RunFiles
 from croncord.errors import Forbidden, Malformed, NotFound
 from croncord.node.scripted import Play
 from croncord.node.sealed_outputs import output_label, true_outputs

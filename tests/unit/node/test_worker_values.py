@@ -8,9 +8,9 @@ import pytest
 from waiting import eventually
 from worker_site import DISK, ME, Site
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import JobSpec
-from croncord.domain.run import Messages
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.node_reports import NodeReports
 from croncord.node.scripted import Play

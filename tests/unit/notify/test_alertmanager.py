@@ -9,9 +9,9 @@ from builders import NOON
 from notice_servers import http_sink
 from notifier_cluster import Seat
 
-from croncord.domain.delay_alert import Delays
 from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
-from croncord.domain.notification import Delivery, Notice, Notify, NotifySettings
+from croncord.domain.notifications.delay_alert import Delays
+from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
 from croncord.notify.alertmanager import LIFETIME, RESEND_SECONDS, Alertmanagers
 from croncord.notify.chats import Address
 from croncord.notify.webhook import DeliveryError

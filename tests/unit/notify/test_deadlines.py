@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from alert_cluster import AlertCluster
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.notification import Notify
-from croncord.domain.notification_text import headline, text
+from croncord.domain.notifications.model import Notify
+from croncord.domain.notifications.text import headline, text
+from croncord.domain.runs.lifecycle import RunState
 
 
 def with_history(must_end_by, minutes=30):

@@ -6,9 +6,9 @@ import pytest
 from alert_cluster import AlertCluster, after
 from builders import NOON, at
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import CalendarSpec, Target
-from croncord.domain.notification_text import text
+from croncord.domain.notifications.text import text
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.backfill_commands import Backfill
 from croncord.state.commands import PauseJob, PutCalendar
 from croncord.state.deadlines import UNMET_MAX

@@ -6,11 +6,11 @@ import pytest
 from builders import NOON
 from notifier_cluster import open_stage
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.external_runs import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Notify
-from croncord.domain.notification_text import link_to
-from croncord.domain.run_history import explain_run
+from croncord.domain.notifications.text import link_to
+from croncord.domain.runs.explanation import explain_run
+from croncord.domain.runs.external import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
 from croncord.notify.external_runs import ping_url_checks
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 from croncord.state.commands import DeleteJob, ReportRun

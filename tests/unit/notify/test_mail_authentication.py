@@ -11,7 +11,7 @@ from notice_servers import http_sink, server_tls, smtp_sink
 from sample_services import CLUSTER_SECRET
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.notification import (
+from croncord.domain.notifications.model import (
     MICROSOFT_SMTP_SCOPE,
     SMTP_SEAL,
     Channel,

@@ -10,7 +10,7 @@ from notifier_cluster import Seat
 from sample_services import CLUSTER_SECRET
 from waiting import eventually
 
-from croncord.domain.notification import Channel, NotifySettings, Smtp
+from croncord.domain.notifications.model import Channel, NotifySettings, Smtp
 from croncord.node.vault import SecretVault
 from croncord.notify import smtp
 from croncord.notify.quorum_alarm import QuorumAlarm

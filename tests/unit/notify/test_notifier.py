@@ -7,7 +7,7 @@ import pytest
 from builders import NOON
 from notifier_cluster import DOWN, HURRIED, REFUSED
 
-from croncord.domain.notification import Notify
+from croncord.domain.notifications.model import Notify
 from croncord.notify.webhook import DeliveryError
 
 PARTLY = DeliveryError(

@@ -7,8 +7,8 @@ from itertools import pairwise
 import pytest
 from notifier_cluster import DOWN, Seat, Sink, open_stage
 
-from croncord.domain.notification import Heartbeat as HeartbeatRule
-from croncord.domain.notification import NotifySettings
+from croncord.domain.notifications.model import Heartbeat as HeartbeatRule
+from croncord.domain.notifications.model import NotifySettings
 from croncord.notify.heartbeat import Heartbeat
 from croncord.notify.quorum_alarm import QuorumAlarm
 from croncord.state.notify_commands import SetNotifySettings

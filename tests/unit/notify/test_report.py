@@ -7,9 +7,9 @@ import pytest
 from builders import NOON
 from notifier_cluster import open_stage
 
-from croncord.domain.lifecycle import RunState
-from croncord.domain.notification import Channel, NotifySettings, ReportPlan
-from croncord.domain.run import Run, run_id
+from croncord.domain.notifications.model import Channel, NotifySettings, ReportPlan
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run, run_id
 from croncord.notify.report import Tally, WeeklyReport, last_due, words
 from croncord.state.notify_commands import PutChannel, SetNotifySettings
 

@@ -9,15 +9,15 @@ from notice_servers import http_sink
 from sample_services import CLUSTER_SECRET
 from service_mocks import CHAT, KEY, RULES, odd_output, service
 
-from croncord.domain.approval_text import input_lines
-from croncord.domain.channel_kinds import KINDS, service_at
-from croncord.domain.notification import (
+from croncord.domain.notifications.channel_kinds import KINDS, service_at
+from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     Channel,
     Delivery,
     Notice,
     NotifySettings,
 )
+from croncord.domain.runs.approval_text import input_lines
 from croncord.node.vault import SecretVault
 from croncord.notify.sinks import SERVICES, Senders
 from croncord.notify.webhook import DeliveryError

@@ -12,7 +12,7 @@ from notice_servers import http_sink, server_tls, smtp_sink
 from sample_services import CLUSTER_SECRET
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.notification import (
+from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     HEARTBEAT_SEAL,
     JOB_KINDS,

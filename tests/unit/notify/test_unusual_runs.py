@@ -4,8 +4,8 @@ import pytest
 from notifier_cluster import Seat, open_stage
 from why_cluster import RowsInMemory
 
-from croncord.domain.notification import Notify
-from croncord.domain.notification_text import headline
+from croncord.domain.notifications.model import Notify
+from croncord.domain.notifications.text import headline
 from croncord.errors import NoLeader
 from croncord.notify.unusual import UnusualRuns
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec, Node
 from croncord.errors import OutcomeUnknown
 from croncord.raft import applier as applier_module

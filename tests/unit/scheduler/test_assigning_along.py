@@ -6,9 +6,9 @@ import pytest
 from builders import Cluster
 from msgspec import structs
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Target
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import run_id
 from croncord.scheduler.planner import assign_along
 from croncord.state.commands import AssignRuns, TriggerRun
 

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Dependency, Misfire, Target
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import run_id
 from croncord.state.commands import Backfill, CancelBackfill, PauseCluster, PauseJob, PutNode
 
 TICKS = tuple(NOON - timedelta(minutes=minutes) for minutes in (5, 4, 3, 2, 1))

@@ -6,8 +6,8 @@ from itertools import pairwise
 import pytest
 from builders import Cluster, at
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import CalendarSpec, Misfire, Period, Retention, Target
+from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.state.commands import PauseJob, PutCalendar
 
 

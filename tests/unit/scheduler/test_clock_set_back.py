@@ -4,11 +4,11 @@ import pytest
 from builders import NOON, Cluster, at
 from msgspec import structs
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.jobs.scheduled_times import first_undecided
 from croncord.domain.model import Misfire, Retries
-from croncord.domain.notification import Channel, NotifySettings
-from croncord.domain.run import run_id
-from croncord.domain.ticks import first_undecided
+from croncord.domain.notifications.model import Channel, NotifySettings
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import run_id
 from croncord.state.commands import PutChannel, PutJob, SetNotifySettings
 
 DAYS = 2 * 86400

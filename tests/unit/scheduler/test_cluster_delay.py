@@ -4,8 +4,8 @@ import msgspec
 import pytest
 from builders import Cluster, at
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Retries, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.deferral import DEFERRED_MAX
 from croncord.scheduler.early_claims import early_claims

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Target
-from croncord.domain.outcome import workflow_outcome
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import workflow_outcome
 from croncord.state import nodes_apply
 from croncord.state import state as state_module
 from croncord.state.commands import DrainNode, PutNode, RemoveNode

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from builders import Cluster, at, node
 
-from croncord.domain.credentials import User
-from croncord.domain.lifecycle import RunState
+from croncord.domain.auth.credentials import User
 from croncord.domain.model import Parameter, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state.access_commands import PutUser
 from croncord.state.commands import (
     DecideApproval,

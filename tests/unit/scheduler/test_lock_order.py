@@ -7,7 +7,7 @@ from builders import Cluster, at
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from croncord.domain.locks import has_room, name_and_places
+from croncord.domain.jobs.locks import has_room, name_and_places
 from croncord.domain.model import Target
 from croncord.state.commands import Assignment, AssignRuns
 

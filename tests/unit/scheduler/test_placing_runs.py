@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import Limits, Misfire, Target
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.commands import PauseJob, PutNode, RemoveNode, SetLabelLimits
 
 

@@ -3,8 +3,8 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
 from croncord.domain.model import JobSpec, Misfire, Parameter, Retries, Target
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.commands import DrainNode, PauseCluster, PauseJob, PutJob, PutNode, RemoveNode
 
 

@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Retries, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state.apply import apply
 from croncord.state.commands import Backfill, PutNode, SetLabelLimits
 

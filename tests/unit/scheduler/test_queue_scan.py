@@ -6,8 +6,6 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, node
 
-from croncord.domain.gates import queues
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import (
     CalendarSpec,
     Dependency,
@@ -17,6 +15,8 @@ from croncord.domain.model import (
     Retries,
     Target,
 )
+from croncord.domain.runs.gates import queues
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.pending_runs import Waiting

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 from builders import Cluster, at, node
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Misfire, Retries, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.scheduler.planner import assign_along
 from croncord.state.backfill_commands import Backfill
 from croncord.state.commands import Assignment, AssignRuns, PutJob, PutNode, TriggerRun

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from builders import Cluster, at
 
-from croncord.domain import start_window
 from croncord.domain.model import Misfire, Target
+from croncord.domain.runs import start_window
 
 
 @pytest.mark.parametrize(

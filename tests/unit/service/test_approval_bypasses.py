@@ -7,8 +7,8 @@ from builders import NOON
 from planned_office import planned_office
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR
 
-from croncord.domain.credentials import Grant, JobAddress, Token
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import Grant, JobAddress, Token
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, Forbidden
 from croncord.service import Caller
 from croncord.service.job_check import JobChanges

@@ -11,9 +11,9 @@ from sample_services import ADMIN, OPERATOR, Office
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.domain.audit import AuditEntry, AuditFilter
-from croncord.domain.audit_chain import append
-from croncord.domain.audit_check import PROBLEMS_LISTED, ChainCheck, parse_anchor
+from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.audit.hash_chain import append
+from croncord.domain.audit.verification import PROBLEMS_LISTED, ChainCheck, parse_anchor
 from croncord.errors import Conflict, Forbidden, Unreachable
 from croncord.logs.audit_fill import AuditFiller
 from croncord.logs.audit_log import AuditLog

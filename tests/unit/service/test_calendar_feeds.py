@@ -7,8 +7,8 @@ import pytest
 from notice_servers import http_sink
 from sample_services import ADMIN, OPERATOR
 
-from croncord.domain.notification import NotifySettings
-from croncord.domain.notification_text import headline
+from croncord.domain.notifications.model import NotifySettings
+from croncord.domain.notifications.text import headline
 from croncord.errors import Forbidden, Invalid
 from croncord.node.vault import SecretVault
 from croncord.service import calendar_feeds

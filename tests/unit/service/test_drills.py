@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from sample_services import ADMIN, OPERATOR, Office, fast_directory
 
-from croncord.domain.audit import AuditFilter
+from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.model import Node
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.raft.solo import SoloReplica

@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER
 
-from croncord.domain.credentials import Grant
-from croncord.domain.run import Messages
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.service import Caller
 

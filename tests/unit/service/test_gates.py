@@ -8,8 +8,8 @@ from builders import NOON
 from planned_office import planned_office
 from sample_services import ADMIN
 
-from croncord.domain.gates import Source, source_of
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.runs.gates import Source, source_of
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.state.commands import ConcludeRuns, Conclusion
 

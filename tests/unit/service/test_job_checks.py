@@ -5,8 +5,8 @@ import json
 import pytest
 from sample_services import ADMIN, VIEWER
 
-from croncord.domain.credentials import Grant
-from croncord.domain.dependency_order import upstream_first
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller

@@ -3,7 +3,7 @@
 import pytest
 from sample_services import ADMIN
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.service import Caller, job_metrics
 
 

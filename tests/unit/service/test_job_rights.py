@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from sample_services import ADMIN, OPERATOR
 
-from croncord.domain.credentials import Grant
-from croncord.domain.eligibility import may_run
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.protocol.vitals import NodeReport, Vitals

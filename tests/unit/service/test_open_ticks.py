@@ -8,7 +8,7 @@ import pytest
 from builders import NOON, Cluster
 
 from croncord.domain.calendars import closed_by, read_calendar
-from croncord.domain.ticks import undecided_ticks
+from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.service import open_ticks
 from croncord.service.open_ticks import OpenTicks
 from croncord.state.commands import PutCalendar

@@ -9,8 +9,8 @@ import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER
 from waiting import eventually
 
+from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
-from croncord.domain.validation import read_job
 from croncord.errors import Invalid, NotReady
 from croncord.service import Caller
 from croncord.service.imports import ImportWish

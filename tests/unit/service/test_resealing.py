@@ -11,7 +11,12 @@ from sample_services import ADMIN, OPERATOR
 from waiting import eventually
 
 from croncord.domain.model import CalendarSource, CalendarSpec
-from croncord.domain.notification import CALENDAR_SEAL, CHANNEL_SEAL, HEARTBEAT_SEAL, SMTP_SEAL
+from croncord.domain.notifications.model import (
+    CALENDAR_SEAL,
+    CHANNEL_SEAL,
+    HEARTBEAT_SEAL,
+    SMTP_SEAL,
+)
 from croncord.errors import Forbidden
 from croncord.node.vault import SecretVault
 from croncord.service.resealing import keep_worker_keys_current, reseal

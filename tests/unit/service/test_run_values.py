@@ -3,8 +3,8 @@
 import pytest
 from sample_services import ADMIN, OPERATOR
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.level import needed_level
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.feature_level import needed_level
 from croncord.errors import Invalid
 from croncord.node.inputs import Inputs, attempt_environment, given_secrets
 from croncord.node.vault import SecretVault

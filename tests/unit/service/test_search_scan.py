@@ -7,8 +7,8 @@ from many_jobs import row
 from sample_services import VIEWER
 from waiting import eventually
 
-from croncord.domain.credentials import Grant
-from croncord.domain.lifecycle import RunState
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.runs.lifecycle import RunState
 from croncord.service import Caller, search
 
 TEAM = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(role="viewer", tags=("team",)),))

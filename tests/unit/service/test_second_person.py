@@ -3,7 +3,7 @@
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.protocol.ports import AuditFilter
 from croncord.service.caller import Caller

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.service.series import shorten
 
 STATES = {"r": RunState.SUCCEEDED, "s": RunState.SKIPPED}

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.solo import SoloReplica

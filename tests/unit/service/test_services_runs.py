@@ -7,7 +7,7 @@ import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
 from croncord.domain.model import Node
-from croncord.domain.run import LogInfo
+from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.protocol.ports import LogStatus
 from croncord.service import runs

@@ -8,7 +8,7 @@ from many_jobs import ENDS, row
 from msgspec.structs import replace
 from sample_services import ADMIN
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.logs.store import Reading
 from croncord.service import Caller
 from croncord.state.table import Table

@@ -3,8 +3,8 @@
 import pytest
 from sample_services import ADMIN, PASSWORD
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.credentials import Grant
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
 from croncord.state.commands import ConcludeRuns, Conclusion

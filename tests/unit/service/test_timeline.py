@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 import pytest
 from sample_services import ADMIN, VIEWER
 
-from croncord.domain.ticks import pace
+from croncord.domain.jobs.scheduled_times import pace
 
 
 def at(text):

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound
 from croncord.service import Caller, trials
 

@@ -8,8 +8,8 @@ from builders import NOON, at, node, vitals
 from why_cluster import Inquiry
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Limits, Retries, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.service.pending_reason import waits_for
 from croncord.state.commands import (

@@ -8,9 +8,9 @@ from builders import NOON, at, node
 from why_cluster import Inquiry, launched, rules_of, text_of
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
-from croncord.domain.run_history import REASONS
+from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.commands import (
     DecideApproval,
     DeleteJob,

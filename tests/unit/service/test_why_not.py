@@ -6,8 +6,8 @@ import pytest
 from builders import NOON, at, node
 from why_cluster import Inquiry, launched, rules_of, text_of
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Retries, Target
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound
 from croncord.state.commands import DrainNode, PutNode
 

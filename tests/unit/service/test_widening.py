@@ -3,10 +3,10 @@
 import pytest
 from sample_services import ADMIN, PASSWORD
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.credentials import Grant
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Job
-from croncord.domain.validation import read_job
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
 from croncord.state.commands import PutJob

@@ -7,8 +7,8 @@ from builders import NOON
 from planned_office import planned_office
 from sample_services import ADMIN, OPERATOR
 
-from croncord.domain.credentials import Grant
-from croncord.domain.lifecycle import Reason
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
 from croncord.service.given_files import GivenFile

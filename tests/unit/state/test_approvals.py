@@ -3,11 +3,11 @@
 import pytest
 from builders import Cluster, at, node
 
-from croncord.domain.credentials import JobAddress
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Target
-from croncord.domain.notification import Channel, Notify
-from croncord.domain.notification_text import text
+from croncord.domain.notifications.model import Channel, Notify
+from croncord.domain.notifications.text import text
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.access_commands import PutJobAddress
 from croncord.state.commands import (
     Assignment,

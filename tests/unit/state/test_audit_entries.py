@@ -4,9 +4,9 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at
 
-from croncord.domain.credentials import Account, Grant, Link, Secret, Token, User
-from croncord.domain.lifecycle import RunState
+from croncord.domain.auth.credentials import Account, Grant, Link, Secret, Token, User
 from croncord.domain.model import CalendarSpec, JobSpec, JoinToken, SavedView
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state import access_commands as a
 from croncord.state import commands as c
 from croncord.state.access_commands import Resealed

@@ -4,9 +4,9 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Dependency, Misfire, Retries, Target
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import run_id
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, PutJob, PutNode, RequestKill
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED

@@ -6,10 +6,10 @@ import pytest
 from alert_cluster import AlertCluster
 from builders import NOON, at
 
-from croncord.domain.lifecycle import Reason, Trigger
-from croncord.domain.notification import JOB_KINDS
-from croncord.domain.notification_text import text
-from croncord.domain.run import Inherited
+from croncord.domain.notifications.model import JOB_KINDS
+from croncord.domain.notifications.text import text
+from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.record import Inherited
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
 
 MANUAL, STEP, SCHEDULE = Trigger.MANUAL, Trigger.AFTER, Trigger.SCHEDULE

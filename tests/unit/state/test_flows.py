@@ -5,9 +5,9 @@ import random
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency, Retries, Target
-from croncord.domain.run import Run
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 from croncord.state import joins
 from croncord.state.commands import PauseJob, PutNode, RequestKill
 from croncord.state.flow_commands import ContinueFlow

@@ -8,11 +8,11 @@ from builders import NOON, Cluster, at, node
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.job_result import JobResult, with_run
-from croncord.domain.lifecycle import RunState, Trigger
+from croncord.domain.jobs.result import JobResult, with_run
 from croncord.domain.model import Dependency, Target
-from croncord.domain.outcome import group_outcome
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.outcome import group_outcome
+from croncord.domain.runs.record import Run, run_id
 from croncord.notify.report import not_recovered
 from croncord.state.commands import PutNode, RequestKill
 from croncord.state.failing_jobs import failure_of

@@ -8,10 +8,10 @@ import pytest
 from builders import NOON, Cluster, at
 from msgspec.structs import replace
 
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import RunState
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.run import LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.state.apply import apply
 from croncord.state.image import decode_image, encode_image
 from croncord.state.job_versions import VERSIONS_KEPT

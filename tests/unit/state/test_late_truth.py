@@ -3,8 +3,8 @@
 import pytest
 from builders import Cluster
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Retries
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state.commands import PauseCluster
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED

@@ -10,7 +10,7 @@ from builders import NOON, Cluster, node
 from formats_of_release import formats
 from wire_ends import SECRET, End, turn_until
 
-from croncord.domain.level import LEVEL, drop_unset, needed_level, since
+from croncord.domain.feature_level import LEVEL, drop_unset, needed_level, since
 from croncord.domain.model import JobSpec, Value
 from croncord.errors import StoreError
 from croncord.raft import journal as journals

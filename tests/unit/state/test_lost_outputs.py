@@ -4,9 +4,9 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Retries
-from croncord.domain.run import LogInfo, RunFiles
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import LogInfo, RunFiles
 from croncord.state.commands import (
     CloseLogs,
     ConcludeRuns,

@@ -5,10 +5,10 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, at
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Misfire, Retries
-from croncord.domain.notification import Channel, Notify, NotifySettings
-from croncord.domain.notify_rules import TRIES_MIN
+from croncord.domain.notifications.model import Channel, Notify, NotifySettings
+from croncord.domain.notifications.routing import TRIES_MIN
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state import alerts
 from croncord.state.commands import DeleteJob, PauseJob
 from croncord.state.notify_commands import (

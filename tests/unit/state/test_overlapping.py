@@ -3,9 +3,9 @@
 import pytest
 from builders import NOON, Cluster, at
 
-from croncord.domain.lifecycle import RunState, Trigger
 from croncord.domain.model import Target
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import run_id
 from croncord.state.apply import apply
 from croncord.state.commands import Assignment, AssignRuns, DecideTicks, Decision, JobDecisions
 from croncord.state.snapshot import decode_state, encode_state

@@ -1,8 +1,8 @@
 import pytest
 from builders import Cluster, at
 
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Misfire, Retries
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state.commands import DeleteJob, PauseCluster, PauseJob
 
 FAILED, GOOD, LOST, KILLED = (

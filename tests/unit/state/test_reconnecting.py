@@ -3,9 +3,9 @@
 import pytest
 from builders import Cluster
 
-from croncord.domain.lifecycle import Reason, RunState
 from croncord.domain.model import Dependency
-from croncord.domain.run_history import explain_run
+from croncord.domain.runs.explanation import explain_run
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.commands import Claim, DeleteJob, ReconnectRuns, RequestKill
 
 

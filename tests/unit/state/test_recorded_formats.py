@@ -9,7 +9,7 @@ import pytest
 from formats_of_release import NO_DEFAULT, Format, formats
 from releases import Release, releases
 
-from croncord.domain.level import LEVEL
+from croncord.domain.feature_level import LEVEL
 
 ADVICE = """
 Nodes of {release} share a journal with this release while a cluster is upgraded, and their data are opened
@@ -88,7 +88,7 @@ def test_what_is_agreed_keeps_the_form_that_a_release_knows(release):
 
 def test_nothing_is_marked_with_a_level_that_no_release_will_reach():
     above = {path: needed for path, (_, _, needed, _) in formats().items() if needed > LEVEL}
-    assert not above, f"raise LEVEL in croncord/domain/level.py, or write {LEVEL}: {above}"
+    assert not above, f"raise LEVEL in croncord/domain/feature_level.py, or write {LEVEL}: {above}"
 
 
 def test_every_careless_change_is_found():

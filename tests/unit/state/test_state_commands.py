@@ -2,10 +2,10 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.credentials import Account, Link, Token, User
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.auth.credentials import Account, Link, Token, User
 from croncord.domain.model import JobSpec
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid
 from croncord.state.access_commands import (
     AdmitUser,

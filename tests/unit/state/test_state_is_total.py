@@ -12,9 +12,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.lifecycle import RunState
 from croncord.domain.model import Dependency, Misfire, Retries, Target
-from croncord.domain.run import run_id
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid
 from croncord.state.apply import HANDLERS, apply
 from croncord.state.command import Command, LeaderCommand

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.level import LEVEL
-from croncord.domain.lifecycle import OPEN_STATES, RunState
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Dependency, Retries, Target
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.state.apply import apply
 from croncord.state.commands import (
     Backfill,

@@ -2,7 +2,7 @@
 
 from builders import NOON, Cluster
 
-from croncord.domain.credentials import User
+from croncord.domain.auth.credentials import User
 from croncord.domain.model import SavedView
 from croncord.state.access_commands import PutUser, RemoveUser
 from croncord.state.commands import DeleteView, PutView

@@ -3,10 +3,10 @@
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.credentials import Secret, Token, User
-from croncord.domain.level import needed_level
+from croncord.domain.auth.credentials import Secret, Token, User
+from croncord.domain.feature_level import needed_level
 from croncord.domain.model import JoinToken, RemovedNode
-from croncord.domain.run import GivenSecret
+from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, name_matches
 from croncord.state import nodes_apply
 from croncord.state.access_commands import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.domain.notification import Notify
+from croncord.domain.notifications.model import Notify
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
 
 API = "/api/v1/notifications"

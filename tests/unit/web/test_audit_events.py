@@ -15,9 +15,9 @@ from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD, VIEWER
 from waiting import eventually
 
 from croncord.daemon.audit_writer import AuditWriter
-from croncord.domain.audit import AuditFilter
-from croncord.domain.credentials import Account
-from croncord.domain.identity_provider import Person
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.auth.credentials import Account
+from croncord.domain.auth.identity_provider import Person
 from croncord.domain.model import SavedView
 from croncord.errors import NoLeader, OutcomeUnknown, Unauthenticated
 from croncord.service import audit_events

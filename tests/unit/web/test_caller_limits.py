@@ -14,7 +14,7 @@ from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_d
 
 from croncord.clock import ManualClock
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.notification_text import headline
+from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
 from croncord.state import starting
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries

@@ -11,8 +11,8 @@ from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.credentials import Account
-from croncord.domain.identity_provider import Person
+from croncord.domain.auth.credentials import Account
+from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.service import access as access_module
 from croncord.service.audit import AuditFilter

@@ -6,7 +6,7 @@ import pytest
 from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
-from croncord.domain.notification import CHANNELS_LISTED_MAX
+from croncord.domain.notifications.model import CHANNELS_LISTED_MAX
 from croncord.errors import Invalid
 
 HERE = "/settings/notifications"

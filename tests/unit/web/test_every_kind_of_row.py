@@ -9,8 +9,8 @@ from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
 from croncord.cli.run import say_runs, summary
-from croncord.domain.lifecycle import OPEN_STATES, Reason, RunState, Trigger
-from croncord.domain.run import Attempt, Kill, LogInfo, Run, run_id
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.record import Attempt, Kill, LogInfo, Run, run_id
 
 FINAL = sorted(set(RunState) - OPEN_STATES)
 TRIGGERS = list(Trigger)

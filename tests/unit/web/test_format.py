@@ -2,7 +2,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from croncord.domain.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.web import format as fmt
 
 NOW = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)

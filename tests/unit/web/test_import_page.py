@@ -10,7 +10,7 @@ import pytest
 from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
 from croncord.service.caller import Caller
 from croncord.service.imports import JOBS_MAX, ImportWish

@@ -6,8 +6,8 @@ from page_visitor import visiting
 from sample_services import ADMIN
 
 from croncord.domain.fields import field_types
+from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import JobSpec
-from croncord.domain.validation import read_job
 from croncord.errors import FieldError
 from croncord.service.views import spec_json
 from croncord.web.pages.job_form import (

@@ -9,8 +9,8 @@ from sample_services import ADMIN, Office, fast_directory
 from test_overview_page import card
 from waiting import eventually
 
-from croncord.domain.credentials import Grant
-from croncord.domain.lifecycle import Reason, RunState
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service import Caller
 from croncord.state.commands import ConcludeRuns, Conclusion
 from croncord.web.pages import history

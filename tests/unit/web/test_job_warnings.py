@@ -6,7 +6,7 @@ from urllib.parse import unquote
 import pytest
 from sample_services import PASSWORD
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 
 TYPO = "Upstream job &#39;etl-strat&#39; does not exist yet."
 FORM = {"name": "load", "script": "true", "schedule": "@manual", "after": "etl-strat"}

@@ -10,7 +10,7 @@ from aiohttp.test_utils import TestClient
 from page_visitor import Visitor, pages_of
 from sample_services import ADMIN, PASSWORD
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.service import live_pages
 from croncord.web.pages import live
 from croncord.web.pages.frame import Frame

@@ -14,8 +14,8 @@ import pytest
 from many_jobs import row
 from sample_services import ADMIN
 
-from croncord.domain.audit import AuditEntry
-from croncord.domain.lifecycle import RunState
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.ports import RunFilter
 from croncord.web.api.table import ENDPOINTS
 

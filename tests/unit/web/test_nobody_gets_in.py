@@ -11,7 +11,7 @@ import pytest
 from page_visitor import visiting
 from sample_services import ADMIN, PASSWORD
 
-from croncord.domain.credentials import Token
+from croncord.domain.auth.credentials import Token
 from croncord.service.people import sha256
 from croncord.web.api.openapi import describe
 from croncord.web.api.table import ENDPOINTS

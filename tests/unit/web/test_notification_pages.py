@@ -6,7 +6,7 @@ import pytest
 from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
-from croncord.domain.notification import JOB_KINDS
+from croncord.domain.notifications.model import JOB_KINDS
 from croncord.service import notifications
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries, SendTest
 

@@ -15,8 +15,8 @@ from sample_services import ADMIN, PASSWORD, Office, fast_directory
 from test_carried_forms import JOB, fields_of
 from yarl import URL
 
-from croncord.domain.audit import AuditFilter
-from croncord.domain.credentials import Grant
+from croncord.domain.audit.entry import AuditFilter
+from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict
 from croncord.state.notify_commands import SetPublicUrl
 

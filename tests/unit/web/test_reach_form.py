@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from croncord.domain.credentials import Grant
+from croncord.domain.auth.credentials import Grant
 from croncord.domain.fields import write_fields
 from croncord.errors import Invalid
 from croncord.web.pages.reach_form import grants_from, grants_text, grants_words

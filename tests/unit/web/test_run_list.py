@@ -10,8 +10,8 @@ from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
 from croncord.cli.run import find_runs, say_runs
-from croncord.domain.lifecycle import Reason, RunState, Trigger
-from croncord.domain.run import Run, run_id
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
 
 
 @pytest.fixture

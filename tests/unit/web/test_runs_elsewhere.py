@@ -10,7 +10,7 @@ from waiting import eventually
 from web_clients import door_to
 
 from croncord.clock import ManualClock
-from croncord.domain.notify_rules import is_overdue
+from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import StoreError
 from croncord.service.pings import BODY_BYTES_MAX
 

@@ -5,7 +5,7 @@ from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.notification import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
+from croncord.domain.notifications.model import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
 from croncord.service import notifications
 from croncord.state.notify_commands import RecordDeliveries
 from croncord.state.sealed_values import sealed_values

@@ -7,7 +7,7 @@ import pytest
 from sample_services import ADMIN
 from waiting import eventually
 
-from croncord.domain.outcome import group_outcome
+from croncord.domain.runs.outcome import group_outcome
 from croncord.service.webhook_results import Links, webhook_result
 
 

@@ -1,0 +1,1 @@
+"""Audit log entries and their hash chain."""

@@ -1,0 +1,1 @@
+"""Job definitions: fields, validation, parameters and scheduled times."""

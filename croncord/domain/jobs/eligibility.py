@@ -1,0 +1,41 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The nodes that may run a job: its target must match, and the node must accept the job. Pure.
+
+Below feature level 4 no node is reserved, ephemeral or without jobs, so only the target counts.
+"""
+
+from collections.abc import Collection, Iterable
+
+from croncord.domain.model import Job, Node, Target, join_names
+from croncord.domain.runs.policy import matches
+
+
+def accepts(node: Node, tags: Collection[str]) -> bool:
+    """Whether a node runs jobs with these tags; see `Job.trusted_tags`."""
+    return node.runs_jobs and (not node.only_for or any(tag in tags for tag in node.only_for))
+
+
+def may_run(job: Job, node: Node) -> bool:
+    """Whether a node is eligible for a job, whether or not it is up."""
+    return matches(job.spec.target, node) and accepts(node, job.trusted_tags)
+
+
+def is_leaving(node: Node) -> bool:
+    """Whether an ephemeral worker is down or drained. Every-node jobs do not expect it to run."""
+    return bool(node.ephemeral_seconds) and (node.draining or not node.up)
+
+
+def exclusions(target: Target, tags: Collection[str], nodes: Iterable[Node]) -> str:
+    """Name the nodes that match a target and do not accept the job, with the cause; empty for none."""
+    refusing = [node for node in nodes if matches(target, node) and not accepts(node, tags)]
+    clauses = []
+    if reserved := [node for node in refusing if node.runs_jobs]:
+        wanted = join_names({tag for node in reserved for tag in node.only_for})
+        clauses.append(f"{_names_are(reserved)} reserved for jobs tagged {wanted}")
+    if idle := [node for node in refusing if not node.runs_jobs]:
+        clauses.append(f"{_names_are(idle)} configured to run no jobs")
+    return "; ".join(clauses)
+
+
+def _names_are(nodes: Collection[Node]) -> str:
+    return f"{join_names(node.name for node in nodes)} {'is' if len(nodes) == 1 else 'are'}"

@@ -1,0 +1,402 @@
+"""What people call the fields of a job: read by the command line, the form and the pages.
+
+A field that has a `section` stands there in the form as its type says. What kind it is, which values it
+takes and whether it may be empty comes from `JobSpec`.
+"""
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from functools import cache
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
+
+from msgspec import inspect
+
+from croncord.domain.fields import write_fields
+from croncord.domain.model import JobSpec
+from croncord.domain.notifications.model import JOB_KINDS
+
+
+class Kind(StrEnum):
+    """How a field is typed in and read."""
+
+    TEXT = "text"
+    CHOICE = "choice"
+    SPAN = "span"
+    COUNT = "count"
+    NUMBER = "number"
+    TIME = "time"
+    TICK = "tick"
+    LIST = "list"
+    PAIRS = "pairs"
+    OWN = "own"
+    """Read in its own way by each who reads it."""
+
+
+class JobField(NamedTuple):
+    """The words for one field."""
+
+    name: str
+    """As the API has it; a dot leads into a nested one."""
+    title: str
+    option: str = ""
+    """On the command line; empty when it can be set in job files and the form only."""
+    value: str = ""
+    """What stands for the value in the help of the option."""
+    about: str = ""
+    """The help of the option."""
+    section: str = ""
+    """The card of the form that shows it; empty when `edit.html` has a place of its own for it."""
+    hint: str = ""
+    """Below the field in the form; for a tick the words beside it."""
+    words: tuple[tuple[str, str], ...] = ()
+    """The values to choose from in the form, with what each means."""
+
+    @property
+    def typed(self) -> "Typed":
+        """What its type says about it."""
+        return _typed(self.name)
+
+
+class Typed(NamedTuple):
+    """What the type of a field says about reading it."""
+
+    kind: Kind
+    may_be_none: bool = False
+    least: int | None = None
+    """The smallest number that it takes."""
+
+
+FIELDS: Final = (
+    JobField("name", "Name"),
+    JobField("description", "Description", "--description", "TEXT", "what the job does"),
+    JobField("script", "Script"),
+    JobField("schedule", "Schedule", "--schedule", "EXPR", "cron expression; repeatable; default @manual"),
+    JobField("timezone", "Time zone", "--tz", "ZONE", "IANA time zone of the schedule; default UTC"),
+    JobField(
+        "dst", "Daylight saving time", "--dst", "", "how to handle times that daylight saving time skips or repeats", "schedule",
+        "How to handle a scheduled time that a daylight saving change skips or repeats.",
+        (("cron", "Same as cron"), ("once", "Run once"), ("skip", "Skip"), ("every", "Run each time")),
+    ),
+    JobField("tags", "Tags", "--tag", "TAG", "tag for filters and permissions; repeatable", "what", "Separated by commas."),
+    JobField(
+        "owner", "Owner", "--owner", "WHO", "person or team to contact about this job", "what",
+        "The person or team to contact about this job.",
+    ),
+    JobField(
+        "approver", "Approval", "--approver", "", "role of the second user who must approve each manual run",
+        "what", "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
+        (("none", "Not required"), ("operator", "By another operator"), ("admin", "By another admin")),
+    ),
+    JobField(
+        "approve_in_workflow", "Approval in workflows", "--approve-in-workflow", "",
+        "require approval in every workflow run, even a scheduled or already approved one", "what",
+        "Require approval in every workflow run, even a scheduled or already approved one",
+    ),
+    JobField("target.nodes", "Nodes", "--node", "NAME", "node that may run the job; repeatable; default: any"),
+    JobField(
+        "target.labels", "Labels", "--label", "KEY=VALUE", "label that the node must have; repeatable",
+        "where", "Labels that the node must have, separated by commas. For example: disk=ssd, zone=eu.",
+    ),
+    JobField(
+        "target.strategy", "Node selection", "--strategy", "", "how to choose among the matching nodes", "where", "",
+        (
+            ("least_loaded", "Least busy"), ("spread", "Spread evenly"),
+            ("hash", "Always the same node"), ("random", "Random"),
+        ),
+    ),
+    JobField(
+        "target.every_node", "Every node", "--every-node", "", "run on every matching node instead of one",
+        "where", "Run on every matching node instead of one",
+    ),
+    JobField(
+        "target.on_join", "Run on join", "--on-join", "",
+        "also run once on each matching node when it joins the cluster",
+        "where", "Also run once on a matching node when it joins the cluster",
+    ),
+    JobField(
+        "target.on_boot", "Run at boot", "--on-boot", "",
+        "also run once on each matching node when its host boots",
+        "where", "Also run once on a matching node when its host boots",
+    ),
+    JobField("calendars", "Calendars", "--calendar", "NAME", "calendar that allows or blocks automatic runs; repeatable"),
+    JobField(
+        "after", "Depends on", "--after", "JOB[:success|failure|always]",
+        "workflow dependency: run after each run of JOB (default: only on success); repeatable",
+    ),
+    JobField(
+        "after_mode", "Wait for", "--after-mode", "",
+        "'any' runs the job each time an upstream job finishes; 'all' runs it once, when all of them have finished",
+        "when", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
+        (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
+    ),
+    JobField(
+        "locks", "Locks", "--lock", "NAME[:N]",
+        "lock that a run must hold; with :N, up to N runs share it; repeatable", "when",
+        "Lock names, separated by commas. Jobs that use the same lock do not run at the same time. "
+        "disk:3 allows three runs at once.",
+    ),
+    JobField(
+        "jitter_seconds", "Jitter", "--jitter", "DURATION", "delay each run by a random time, up to this duration", "when",
+        "Delay each run by a random time, up to this duration.",
+    ),
+    JobField(
+        "start_at", "Starts at", "--start-at", "TIME", "schedule no runs before this date or time", "when",
+        "No runs are scheduled before this time, such as 2027-01-01 or 2027-01-01 09:00 in the job's time zone.",
+    ),
+    JobField(
+        "end_at", "Ends at", "--end-at", "TIME", "schedule no runs after this date or time", "when",
+        "No runs are scheduled after this time. A date such as 2027-01-31 includes that whole day.",
+    ),
+    JobField(
+        "paused", "Paused", "--paused", "", "skip scheduled runs until the job is resumed", "when",
+        "Paused: skip scheduled runs until the job is resumed",
+    ),
+    JobField(
+        "timeout_seconds", "Timeout", "--timeout", "DURATION", "kill a run that takes longer than this", "trouble",
+        "Kill a run that takes longer than this, such as 90s, 15m or 2h. Leave empty for no timeout.",
+    ),
+    JobField(
+        "kill_grace_seconds", "Grace period, seconds", "--grace", "DURATION", "time between SIGTERM and SIGKILL",
+        "trouble", "How long a killed run has to exit after SIGTERM, before it gets SIGKILL.",
+    ),
+    JobField(
+        "overlap", "Concurrency policy", "--overlap", "",
+        "concurrency policy: what to do when the previous run is still active", "trouble",
+        "What to do when a run is due and the previous run is still active. "
+        "Workflow steps and runs with parameters wait instead of being skipped.",
+        (
+            ("skip", "Skip the new run"), ("queue_one", "Queue one run"), ("queue_all", "Queue all runs"),
+            ("replace", "Kill the previous run"), ("allow", "Run both"),
+        ),
+    ),
+    JobField(
+        "delivery", "Safe to run twice?", "--delivery", "",
+        "whether to restart a run if its node fails: at_least_once restarts it, at_most_once does not", "trouble",
+        "If a node fails during a run, “at least once” starts the run again, so the script may run twice.",
+        (("at_most_once", "No: at most once"), ("at_least_once", "Yes: at least once")),
+    ),
+    JobField(
+        "misfire.policy", "Missed runs", "--misfire", "",
+        "misfire policy: how to catch up on missed runs", "trouble",
+        "What to do about runs that could not start on time, for example during an outage.",
+        (("run_once", "Catch up once"), ("run_all", "Catch up on all"), ("skip", "Skip them")),
+    ),
+    JobField(
+        "misfire.window_seconds", "Catch up within", "--misfire-window", "DURATION",
+        "do not catch up on runs that are late by more than this duration",
+        "trouble", "A run that is late by more than this duration does not start and is recorded as missed.",
+    ),
+    JobField(
+        "misfire.max_runs", "Catch up at most", "--misfire-max-runs", "N",
+        "with --misfire run_all, catch up only on the newest N missed runs",
+        "trouble", "Maximum number of missed runs to catch up on. Only the newest are run. Leave empty for no limit.",
+    ),
+    JobField(
+        "misfire.per_minute", "Catch-up runs per minute", "--misfire-per-minute", "N",
+        "start at most N catch-up runs per minute",
+        "trouble", "How many catch-up runs may start per minute. Leave empty for no limit.",
+    ),
+    JobField("retries.count", "Retries", "--retries", "N", "retry a failed run up to N times", "trouble"),
+    JobField(
+        "retries.delay_seconds", "Retry delay", "--retry-delay", "DURATION", "delay before the first retry",
+        "trouble",
+    ),
+    JobField(
+        "retries.backoff", "Backoff factor", "--retry-backoff", "FACTOR",
+        "multiply the delay by this factor after each retry", "trouble",
+        "The retry delay is multiplied by this factor after each retry.",
+    ),
+    JobField(
+        "retries.max_delay_seconds", "Maximum retry delay", "--retry-max-delay", "DURATION",
+        "maximum delay before a retry", "trouble",
+    ),
+    JobField(
+        "retries.other_node", "Retry on another node", "--retry-other-node", "", "prefer another node for a retry",
+        "trouble", "Prefer another node for a retry",
+    ),
+    JobField(
+        "pause_after_failures", "Pause after failures", "--pause-after-failures", "N",
+        "pause the job after N consecutive failed runs", "trouble",
+        "Pause the job after this many consecutive failed runs. Leave empty to never pause.",
+    ),
+    JobField(
+        "notify.on", "Notify on", "--notify-on", "|".join(JOB_KINDS), "event that sends a notification; repeatable",
+    ),
+    JobField("notify.channels", "Channels", "--notify-channel", "NAME", "channel to notify; repeatable"),
+    JobField(
+        "expect_within_seconds", "Missed-run alert after", "--expect-within", "DURATION",
+        "alert when no run has succeeded for this long", "notify",
+        "Alert when no run has succeeded for this long, such as 26h. Leave empty for no alert.",
+    ),
+    JobField(
+        "notify.too_long_seconds", "Long-run alert after", "--notify-too-long", "DURATION",
+        "alert when a run takes longer than this", "notify",
+        "Alert when a run takes longer than this. The run is not killed. Leave empty for no alert.",
+    ),
+    JobField(
+        "must_end_by", "Deadline (SLA)", "--must-end-by", "TIME",
+        "deadline (SLA) for each run to finish: a time of day, or a duration after the scheduled time", "notify",
+        "A time of day such as 06:30, or a duration after the scheduled time such as 2h. You get an alert "
+        "when a run is likely to miss the deadline, and when it has missed it.",
+    ),
+    JobField(
+        "notify.ignore_unusual", "Ignore unusual runs", "--notify-ignore-unusual", "",
+        "do not alert on runs with an unusual duration or amount of logs", "notify",
+        "Do not alert on runs whose duration or amount of logs differs greatly from recent runs",
+    ),
+    JobField(
+        "notify.muted", "Muted", "--notify-muted", "", "send no notifications for this job", "notify",
+        "Muted: send no notifications for this job",
+    ),
+    JobField(
+        "limits.memory_bytes", "Memory limit, bytes", "--memory-bytes", "N",
+        "kill a run that uses more than N bytes of memory",
+        "limits", "A run is killed if its processes together use more memory than this. Leave empty for no limit.",
+    ),
+    JobField(
+        "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core", "limits",
+        "100 percent is one CPU core. Requires nodes that can use cgroups. Leave empty for no limit.",
+    ),
+    JobField(
+        "limits.processes", "Process limit", "--processes", "N", "at most N processes and threads per run", "limits",
+        "Maximum number of processes and threads per run. A run that exceeds the limit is killed. Leave empty for no limit.",
+    ),
+    JobField(
+        "limits.open_files", "Open files limit", "--open-files", "N", "at most N open files per process", "limits",
+        "Maximum number of open files per process. Leave empty to use the node's limit.",
+    ),
+    JobField(
+        "limits.log_bytes", "Log size limit, bytes", "--log-bytes", "N", "store at most N bytes of logs per run", "limits",
+        "If a run prints more than this, the middle of its logs is dropped. The beginning and the end are stored.",
+    ),
+    JobField(
+        "limits.on_limit", "At the log size limit", "--on-limit", "", "what to do when logs exceed --log-bytes",
+        "limits", "", (("truncate", "Truncate the logs"), ("kill", "Kill the run")),
+    ),
+    JobField(
+        "limits.files_bytes", "Artifact size limit, bytes", "--files-bytes", "N",
+        "store at most N bytes of artifacts per run", "limits",
+        "Total size of the files that a run writes to $CRONCORD_FILES. Files over the limit are listed but not stored.",
+    ),
+    JobField("umask", "Umask", "--umask", "MASK", "three octal digits; default 022", "limits", "Three octal digits."),
+    JobField(
+        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root", "limits",
+        "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a node that runs as root.",
+    ),
+    JobField(
+        "ionice", "I/O priority", "--ionice", "CLASS",
+        "I/O priority: none, idle, or best-effort:0 to best-effort:7", "limits", "",
+        (
+            ("none", "Normal"), ("idle", "Only when the disk is idle"), ("best-effort:0", "Best effort 0 (highest)"),
+            *((f"best-effort:{number}", f"Best effort {number}") for number in range(1, 7)),
+            ("best-effort:7", "Best effort 7 (lowest)"),
+        ),
+    ),
+    JobField(
+        "retention.runs", "Runs to keep", "--keep-runs", "N", "retention: keep only the newest N runs", "limits",
+        "Older runs are deleted. The limit applies separately to runs that started and to skipped or missed runs. "
+        "Default: 1,000.",
+    ),
+    JobField(
+        "retention.failures", "Failed runs to keep", "--keep-failures", "N",
+        "retention: also keep the newest N failed runs",
+        "limits", "Number of recent failed runs to keep in addition to “Runs to keep”. Default: 100.",
+    ),
+    JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days", "limits"),
+    JobField(
+        "retention.bytes", "Logs to keep, bytes", "--keep-bytes", "N",
+        "retention: delete the oldest runs when the job's logs exceed N bytes",
+        "limits", "Maximum total size of the logs of all runs of this job. If the logs exceed it, the oldest runs are deleted.",
+    ),
+    JobField("environment", "Variables", "--env", "KEY=VALUE", "environment variable for the script; repeatable"),
+    JobField(
+        "parameters", "Parameters", "--parameter", "NAME[:KIND|:A|B|C][=DEFAULT]",
+        "define a parameter that users set when they start a run; a parameter without a default is required; repeatable",
+    ),
+    JobField("secrets", "Secrets", "--secret", "NAME", "secret to pass as an environment variable; repeatable"),
+    JobField(
+        "working_directory", "Working directory", "--working-directory", "DIR", "directory to run the script in",
+        "environment",
+    ),
+    JobField(
+        "user", "User", "--user", "NAME", "run as this user; the node must run as root", "environment",
+        "Unix user that runs the script. Leave empty for the user that CronCord runs as.",
+    ),
+)  # fmt: skip
+
+
+TITLES: Final = MappingProxyType(
+    {field.name: field.title for field in FIELDS} | {"script_file": "Script file"}
+)
+"""What the form and the pages call each."""
+
+
+def fields_of_kind(*kinds: Kind) -> tuple[str, ...]:
+    """Return the names of the fields that are typed in and read so."""
+    return tuple(field.name for field in FIELDS if field.typed.kind in kinds)
+
+
+def unusual(job: Mapping[str, Any], *, but: Collection[str] = ()) -> list[tuple[str, Any]]:
+    """Return title and value of what a job, as the API tells it, has otherwise than a new one.
+
+    Without the fields named in `but`, whose page or table has a line of its own for them.
+    """
+    found = ((field, value_of(job, field.name)) for field in FIELDS if field.name not in but)
+    return [(field.title, value) for field, value in found if value != value_of({}, field.name)]
+
+
+_USUAL: Final[Mapping[str, Any]] = write_fields(JobSpec(name="", script=""))
+
+
+def value_of(job: Mapping[str, Any], name: str) -> Any:
+    """Return a field of a job as the API tells it: newer ones are left out while nobody has set them."""
+    group, dot, inner = name.partition(".")
+    for fields in (job, _USUAL):
+        held = fields.get(group, {}) if dot else fields
+        if (inner or group) in held:
+            value = held[inner or group]
+            return list(value) if isinstance(value, tuple) else value
+    raise KeyError(name)
+
+
+def with_usual(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job as the API tells it, with the newer fields that nobody has set."""
+    return {**_USUAL, **job}
+
+
+def section(name: str) -> list[JobField]:
+    """Return the fields that a card of the form shows, in order."""
+    return [field for field in FIELDS if field.section == name]
+
+
+@cache
+def _typed(name: str) -> Typed:
+    if name in {"script", "schedule", "after", "parameters"}:
+        return Typed(Kind.OWN)
+    found: inspect.Type = inspect.type_info(JobSpec)
+    for part in name.split("."):
+        assert isinstance(found, inspect.StructType)
+        found = next(field.type for field in found.fields if field.name == part)
+        if isinstance(found, inspect.Metadata):
+            found = found.type
+    may_be_none = isinstance(found, inspect.UnionType)
+    if isinstance(found, inspect.UnionType):
+        found = next(each for each in found.types if not isinstance(each, inspect.NoneType))
+    if isinstance(found, inspect.IntType):
+        kind = Kind.SPAN if name.endswith("_seconds") else Kind.COUNT
+        return Typed(kind, may_be_none, found.ge)
+    return Typed(_KINDS[type(found)], may_be_none)
+
+
+_KINDS: Final = MappingProxyType(
+    {
+        inspect.StrType: Kind.TEXT,
+        inspect.LiteralType: Kind.CHOICE,
+        inspect.FloatType: Kind.NUMBER,
+        inspect.DateTimeType: Kind.TIME,
+        inspect.BoolType: Kind.TICK,
+        inspect.VarTupleType: Kind.LIST,
+        inspect.DictType: Kind.PAIRS,
+    }
+)

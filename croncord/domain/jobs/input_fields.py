@@ -1,0 +1,111 @@
+"""Fields of a job as people write them, in files, forms and requests, turned into those that it has.
+
+`timeout_seconds = "5 min"`, `end_at = 2027-01-31`, one expression for a list of them. What cannot be read is left
+as it is, for the validation to tell.
+"""
+
+import contextlib
+from collections.abc import Mapping
+from datetime import date
+from decimal import Decimal
+from typing import Any, Final
+
+from croncord.domain.fields import field_types
+from croncord.domain.jobs.field_table import Kind, fields_of_kind
+from croncord.domain.jobs.parameters import as_text, with_texts
+from croncord.domain.model import JobSpec
+from croncord.errors import FieldError, ScheduleError
+from croncord.schedule import as_typed, instant_in
+from croncord.text.parsing import seconds_in
+
+_SPANS: Final = tuple(name.rpartition(".")[::2] for name in fields_of_kind(Kind.SPAN))
+_SPAN_CHARACTERS_MAX: Final = 200
+_OPTIONAL_TEXTS: Final = ("description", "owner")
+_OPTIONAL_FIELDS: Final = frozenset(field_types(JobSpec)) - {"name", "script"}
+_DEFAULT_JOB: Final = JobSpec(name="", script="")
+
+
+def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields with lengths of time in seconds, times in UTC and schedules in a list."""
+    plain = expand_short_forms(fields)
+    plain |= {name: "" for name in _OPTIONAL_TEXTS if plain.get(name, "") is None}
+    for group, name in _SPANS:
+        holder = plain.get(group) if group else plain
+        text = holder.get(name) if isinstance(holder, Mapping) else None
+        if holder and isinstance(text, str) and len(text) <= _SPAN_CHARACTERS_MAX:
+            with contextlib.suppress(ValueError):
+                plain |= _put(group, holder, name, seconds_in(text))
+    for name in ("start_at", "end_at"):
+        if isinstance(text := plain.get(name), str | date):
+            with contextlib.suppress(ScheduleError):
+                zone = plain.get("timezone", "UTC")
+                plain[name] = instant_in(text, zone, is_end=name == "end_at")
+    if "parameters" in plain:
+        plain["parameters"] = with_texts(plain["parameters"])
+    schedule = plain.get("schedule")
+    if isinstance(schedule, str):
+        schedule = [schedule]
+    if isinstance(schedule, list | tuple):
+        plain["schedule"] = [as_typed(e) if isinstance(e, str) else e for e in schedule]
+    return plain
+
+
+def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields with `retries: 3`, `after: [a, b]` and `PORT: 8080` in their full form."""
+    full = dict(fields)
+    if _is_number(retries := full.get("retries")):
+        full["retries"] = {"count": retries}
+    if isinstance(after := full.get("after"), str):
+        after = [after]
+    if isinstance(after, list | tuple):
+        full["after"] = [dependency(it) if isinstance(it, str) else it for it in after]
+    if isinstance(variables := full.get("environment"), Mapping):
+        full["environment"] = {
+            name: as_text(value) if _is_number(value) and name not in _OPTIONAL_FIELDS else value
+            for name, value in variables.items()
+        }
+    return full
+
+
+def dependency(text: str) -> dict[str, str]:
+    """Read `JOB` or `JOB:failure`."""
+    name, colon, condition = text.rpartition(":")
+    if not colon or condition not in ("success", "failure", "always"):
+        return {"job": text}
+    return {"job": name, "on": condition}
+
+
+def misplaced_field_warnings(spec: JobSpec) -> list[str]:
+    """Warn of variables and labels that are named like a job field that the job does not set."""
+    return [
+        f"`{name}` {_misplaced(table)}."
+        for table, names in (
+            ("environment", spec.environment),
+            ("target.labels", spec.target.labels),
+        )
+        for name in names
+        if name in _OPTIONAL_FIELDS and getattr(spec, name) == getattr(_DEFAULT_JOB, name)
+    ]
+
+
+def explain_misplaced(error: FieldError) -> FieldError:
+    """Return the error, with its likely cause if it is about a job field inside `environment`."""
+    table, _, name = error.field.rpartition(".")
+    if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
+        return FieldError(error.field, f"{error.message}. `{name}` {_misplaced(table)}")
+    return error
+
+
+def _misplaced(table: str) -> str:
+    return (
+        f"is inside [{table}], so it does not set the job field of that name. "
+        "To set the field, move the line above the job's first table (in YAML or JSON, to the job's top level)"
+    )
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
+
+
+def _put(group: str, holder: Mapping[str, Any], name: str, value: int) -> dict[str, Any]:
+    return {group: {**holder, name: value}} if group else {name: value}

@@ -1,0 +1,277 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""A job's result: the outcome of its newest due time, and the failures that it has not recovered from.
+
+This is `croncord.domain.runs.outcome.group_outcome`, updated one finished run at a time. The state keeps only a few
+run records per job, and a job may run on hundreds of nodes, so the result holds a short entry per node. Pure.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
+from typing import Final, Self
+
+import msgspec
+
+from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.model import Job, Node, Value
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_overlap, worst_state
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
+
+TROUBLES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
+"""The states after which a job is failing until it succeeds."""
+_ON_PURPOSE: Final = frozenset(
+    {
+        Reason.PAUSED,
+        Reason.CLUSTER_PAUSED,
+        Reason.CALENDAR,
+        Reason.OUTSIDE_DATES,
+        Reason.REFUSED,
+        Reason.DELETED,
+        Reason.RESTORED,
+        Reason.CLOCK_SET_BACK,
+        Reason.DEPENDENCY_FAILED,
+        Reason.NODE_LEFT,
+    }
+)
+"""Reasons for a skip that say nothing about the health of the skipped job."""
+
+
+class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
+    """The fields of a finished run that a job's result needs."""
+
+    id: str
+    flow: str
+    """Its workflow run; empty for the further nodes of a due time at feature level 1."""
+    lane: str
+    state: RunState
+    target: str
+    shard_count: int
+    nominal_time: datetime
+    decided_at: datetime
+    generation: int
+    is_rerun: bool
+    fence: int
+    finished_at: datetime | None
+    exit_code: int | None
+    node_left: bool = False
+
+    @classmethod
+    def of(cls, run: Run) -> Self:
+        """Return the entry of a finished run."""
+        return cls(
+            id=run.id,
+            flow=run.flow if run.shard_index else run.flow_id,
+            lane=run.inherited.lane,
+            state=run.state,
+            target=run.target,
+            shard_count=run.shard_count,
+            nominal_time=run.nominal_time,
+            decided_at=run.decided_at,
+            generation=run.inherited.generation,
+            is_rerun=bool(run.rerun_of),
+            fence=run.fence,
+            finished_at=run.finished_at,
+            exit_code=run.exit_code,
+            node_left=run.node_left,
+        )
+
+    @property
+    def order(self) -> tuple[datetime, datetime, bool, int]:
+        """Sort key: by due time, then in the order of events."""
+        return self.nominal_time, self.decided_at, self.is_rerun, self.fence
+
+    def supersedes(self, other: Self) -> bool:
+        """Whether this run is the newer one. Within a workflow run, that does not depend on clocks."""
+        if self.flow == other.flow and self.generation != other.generation:
+            return self.generation > other.generation
+        return self.order > other.order
+
+
+class JobResult(Value, frozen=True, kw_only=True):
+    """What a job's finished runs add up to. A scope is a node if each has its own runs, else empty."""
+
+    latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """The runs of the newest due time: the newest one for each workflow run and `Run.slot`."""
+    conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """By scope, the newest run that succeeded or is in `TROUBLES`."""
+    dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
+    """By scope, the last run that was skipped or replaced unintentionally, after the conclusive one."""
+    succeeded_at: datetime | None = None
+    """When the job last finished successfully on all of its nodes."""
+
+    @property
+    def current(self) -> list[RunEntry]:
+        """The runs that count: of several workflow runs for one due time, those of the newest."""
+        entries = self.latest.values()
+        known = [it for it in entries if it.flow]
+        flow = max(known, key=lambda it: (it.order, it.id)).flow if known else ""
+        return [it for it in entries if it.flow in ("", flow)]
+
+    @property
+    def worst(self) -> RunEntry | None:
+        """The run that decides the job's state."""
+        return worst_entry(self.current)
+
+    @property
+    def state(self) -> RunState | None:
+        """The state of the worst run; None without runs, or while a successful step lacks nodes.
+
+        A node can start an every-node step by itself, when the upstream job has finished there.
+        """
+        current = self.current
+        worst = worst_entry(current)
+        if worst is None or (worst.state is RunState.SUCCEEDED and _lacks_nodes(current)):
+            return None
+        return worst.state
+
+    @property
+    def text(self) -> str:
+        """For example "failed on 1 of 4 nodes"; empty without runs."""
+        return describe_runs(self.current) if self.latest else ""
+
+    @property
+    def has_problems(self) -> bool:
+        """Whether any run in it failed or was dropped."""
+        entries = (*self.current, *self.conclusive.values())
+        return bool(self.dropped) or any(it.state in TROUBLES for it in entries)
+
+    def failures(self, job: Job, nodes: Mapping[str, Node]) -> list[RunEntry]:
+        """Return the runs in `TROUBLES` that no success on their node has followed."""
+        found = {it.id: it for it in self.current if it.state in TROUBLES}
+        found |= {it.id: it for it in self.conclusive.values() if it.state in TROUBLES}
+        scopes = ((overlap_scope(job.spec.target, it.target), it) for it in found.values())
+        return [it for scope, it in scopes if is_current_scope(scope, job, nodes)]
+
+
+def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
+    """Return the newest of the runs with the worst state."""
+    if len(entries) < 2:
+        return next(iter(entries), None)
+    entries = counted_runs(entries)
+    state = worst_state(it.state for it in entries)
+    return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
+
+
+def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
+    """Whether a workflow step has runs on only some of its nodes."""
+    steps = [(it.lane.partition("/")[0], it) for it in entries if it.lane]
+    nodes = Counter(path for path, _ in {(path, it.target) for path, it in steps})
+    return any(nodes[path] < it.shard_count for path, it in steps)
+
+
+def is_current_scope(scope: str, job: Job, nodes: Mapping[str, Node]) -> bool:
+    """Whether the job can still succeed there: not on a node that left or no longer matches."""
+    if not scope:
+        return True
+    is_per_node = overlap_scope(job.spec.target, scope) == scope
+    return is_per_node and scope in nodes and may_run(job, nodes[scope])
+
+
+def was_never_due(run: Run) -> bool:
+    """Whether a delayed run was canceled before its time. It is no result of the job."""
+    return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
+
+
+def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -> JobResult:
+    """Return the result after a run has finished, or after its record was corrected."""
+    if was_never_due(run) or (run.node_left and run.shard_count == 1):
+        return result
+    entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
+    conclusive, dropped = result.conclusive, result.dropped
+    latest = _with_latest(result.latest, entry, f"{entry.flow} {run.slot}")
+    if len(latest) == 1:  # once per due time, not once per node
+        conclusive, dropped = (
+            {key: it for key, it in entries.items() if is_current_scope(key, job, nodes)}
+            for entries in (conclusive, dropped)
+        )
+    if run.state is RunState.SUCCEEDED or run.state in TROUBLES:
+        conclusive = _with_newer(conclusive, scope, entry, replaces=[""])
+        dropped = {
+            key: it
+            for key, it in dropped.items()
+            if key not in ("", scope) or it.nominal_time > run.nominal_time
+        }
+    else:
+        if any(it.id == run.id for it in conclusive.values()):  # a lost run turned out to be killed
+            conclusive = _without(conclusive, run.id)
+        if _is_dropped(run):
+            dropped = dropped | {scope: entry}
+    result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
+    is_counted = conclusive.get(scope) is entry or (entry.node_left and entry in latest.values())
+    if is_counted and _completes_success(result, entry, job, nodes):
+        ended = run.finished_at or run.decided_at
+        return msgspec.structs.replace(
+            result, succeeded_at=max(ended, result.succeeded_at or ended)
+        )
+    return result
+
+
+def _is_dropped(run: Run) -> bool:
+    if run.state is RunState.SKIPPED:
+        return run.reason not in _ON_PURPOSE
+    return run.reason is Reason.REPLACED
+
+
+def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, slot: str) -> dict[str, RunEntry]:
+    other = next(iter(latest.values()), None)
+    if other is None or other.nominal_time < entry.nominal_time:
+        return {slot: entry}
+    if other.nominal_time > entry.nominal_time:
+        return latest
+    same = [
+        key
+        for key, it in latest.items()
+        # A step from below feature level 4 has no lane, and its rerun has one.
+        if slots_overlap(key, slot) or (entry.lane and not it.lane and it.flow == entry.flow)
+    ]
+    return _with_newer(latest, slot, entry, replaces=same)
+
+
+def _with_newer(
+    entries: dict[str, RunEntry], key: str, entry: RunEntry, *, replaces: Iterable[str]
+) -> dict[str, RunEntry]:
+    """Store the entry in place of those under `key` and `replaces`, unless one of them is newer."""
+    rivals = {it for it in (key, *replaces) if it in entries}
+    if any(entries[it].id != entry.id and entries[it].supersedes(entry) for it in rivals):
+        return entries
+    changed = entries | {key: entry}
+    for it in rivals - {key}:
+        del changed[it]
+    return changed
+
+
+def _completes_success(
+    result: JobResult, entry: RunEntry, job: Job, nodes: Mapping[str, Node]
+) -> bool:
+    if entry.state is not RunState.SUCCEEDED and not entry.node_left:
+        return False
+    done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
+    left = {
+        it.target
+        for it in result.latest.values()
+        if it.node_left and it.nominal_time == entry.nominal_time
+    }
+    return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, nodes)
+
+
+def without_run(result: JobResult, run_id: str) -> JobResult:
+    """Return the result without a lost run that is active again."""
+    return msgspec.structs.replace(
+        result,
+        latest=_without(result.latest, run_id),
+        conclusive=_without(result.conclusive, run_id),
+    )
+
+
+def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry]:
+    return {key: it for key, it in entries.items() if it.id != run_id}
+
+
+def result_of_runs(runs: Iterable[Run], job: Job, nodes: Mapping[str, Node]) -> JobResult:
+    """Return the result of the given finished runs."""
+    result = JobResult()
+    for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
+        result = with_run(result, run, job, nodes)
+    return result

@@ -1,0 +1,117 @@
+"""JSON Schema of job definitions, for editors: made from the types that read them.
+
+It says what a type can say. That a schedule parses, a zone exists or a script fits its size is said
+when the job is saved. What it refuses, CronCord refuses too.
+"""
+
+from typing import Any, Final
+
+import msgspec
+
+from croncord.domain.jobs.validation import READ_ONLY
+from croncord.domain.model import JobSpec
+
+DIALECT: Final = "https://json-schema.org/draft/2020-12/schema"
+_REF: Final = "#/$defs/{name}"
+
+Schema = dict[str, Any]
+
+
+def one_or_many(schedule: Schema) -> Schema:
+    """Return the schema of `schedule`, which may be one expression or a list of them."""
+    return {
+        "description": "A cron expression, or a list of them",
+        "oneOf": [schedule["items"], {k: v for k, v in schedule.items() if k != "default"}],
+        "default": "@manual",
+    }
+
+
+def or_text(seconds: Schema) -> Schema:
+    """Return the schema of a length of time, which may be text such as `5 min` too."""
+    default = {"default": seconds["default"]} if "default" in seconds else {}
+    number = {key: value for key, value in seconds.items() if key != "default"}
+    return {
+        "description": "Seconds, or text such as 5 min or 1h30m",
+        "anyOf": [*number.get("anyOf", [number]), {"type": "string"}],
+        **default,
+    }
+
+
+def or_scalar(text: Schema) -> Schema:
+    """Return the schema of a text that may be written as a number or truth value too."""
+    return _or(text, {"type": ["number", "boolean"]})
+
+
+def _or(schema: Schema, short: Schema) -> Schema:
+    """Return a schema that also accepts a short form."""
+    kept = {key: value for key, value in schema.items() if key == "default"}
+    full = {key: value for key, value in schema.items() if key != "default"}
+    return {"anyOf": [full, short], **kept}
+
+
+def job_schema() -> Schema:
+    """Return the schema of one job, as the API and `job apply` read it."""
+    _, components = msgspec.json.schema_components([JobSpec], ref_template=_REF)
+    defs = {name: _told(schema) for name, schema in components.items()}
+    for struct in defs.values():
+        struct["properties"] = {
+            name: or_text(schema) if name.endswith("_seconds") else schema
+            for name, schema in struct["properties"].items()
+        }
+    parameter = defs["Parameter"]["properties"]
+    parameter["default"] = or_scalar(parameter["default"])
+    parameter["choices"]["items"] = or_scalar(parameter["choices"]["items"])
+    job = defs.pop("JobSpec")
+    properties = job["properties"]
+    properties["schedule"] = one_or_many(properties["schedule"])
+    after, variables = properties["after"], properties["environment"]
+    after["items"] = _or(after["items"], {"type": "string"})
+    variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})
+    properties |= {
+        "after": _or(after, {"type": "string"}),
+        "retries": _or(properties["retries"], defs["Retries"]["properties"]["count"]),
+        "description": _or(properties["description"], {"type": "null"}),
+        "owner": _or(properties["owner"], {"type": "null"}),
+    }
+    properties |= {name: {"readOnly": True} for name in sorted(READ_ONLY)}
+    return {
+        "$schema": DIALECT,
+        "title": "CronCord job",
+        **{key: value for key, value in job.items() if key != "title"},
+        "$defs": dict(sorted(defs.items())),
+    }
+
+
+def file_schema() -> Schema:
+    """Return the schema of a file of `job apply`: one job, a list of them, or `jobs`.
+
+    In a file the script may stand beside it, in `script_file`.
+    """
+    job = job_schema()
+    defs = job.pop("$defs")
+    del job["$schema"]
+    job["properties"]["script_file"] = {
+        "type": "string",
+        "description": "Path of the script, relative to this job file",
+    }
+    job["required"] = [name for name in job["required"] if name != "script"]
+    job["oneOf"] = [{"required": ["script"]}, {"required": ["script_file"]}]
+    jobs = {"type": "array", "items": {"$ref": "#/$defs/Job"}}
+    several = {
+        "type": "object",
+        "properties": {"jobs": jobs},
+        "required": ["jobs"],
+        "additionalProperties": False,
+    }
+    return {
+        "$schema": DIALECT,
+        "title": "CronCord jobs",
+        "anyOf": [several, {"$ref": "#/$defs/Job"}, jobs],
+        "$defs": {"Job": job, **defs},
+    }
+
+
+def _told(schema: Schema) -> Schema:
+    """Keep of a type's description its first sentence."""
+    told = schema.get("description", "")
+    return schema | ({"description": told.partition("\n")[0]} if told else {})

@@ -1,0 +1,329 @@
+"""What makes a job acceptable: the rules that a type cannot say.
+
+Every wrong field is named at once, as the API spells it. Values are tidied on the way in: as people
+write them, Windows line ends, times in UTC.
+"""
+
+import re
+import unicodedata
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from itertools import islice
+from typing import Any
+
+import msgspec
+
+from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
+from croncord.domain.jobs.input_fields import explain_misplaced, plain_fields
+from croncord.domain.jobs.locks import name_and_places
+from croncord.domain.jobs.parameters import (
+    PatternCheck,
+    compile_error,
+    declaration_errors,
+    with_plain_defaults,
+)
+from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
+from croncord.domain.notifications.sla_deadline import deadline
+from croncord.errors import FieldError, Invalid, ScheduleError
+from croncord.schedule import check_schedule
+from croncord.text.files import decode_text
+
+SCHEDULES_MAX = 20
+ENVIRONMENT_ENTRIES_MAX = 500
+ENVIRONMENT_BYTES_MAX = 512 * 1024
+VARIABLE_BYTES_MAX = 128 * 1024 - 1
+"""Linux refuses to start a program with a longer NAME=value."""
+ENTRIES_MAX = 10_000
+"""Entries in all lists and objects of a job together; 30 parameters with all choices have 5,000."""
+
+READ_ONLY = frozenset(
+    {
+        "id",
+        "version",
+        "next_run",
+        "last_run",
+        "running",
+        "state",
+        "created_at",
+        "updated_at",
+        "updated_by",
+        "script_sha256",
+        "script_bytes",
+        "placement",
+        "warnings",
+    }
+)
+"""Fields of a job that the cluster adds. A body may hold them as it was read; they change nothing."""
+
+_BIDIRECTIONAL = frozenset("\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069")
+_UNMARKED = (
+    *((0xAD, 0xAD), (0x34F, 0x34F), (0x61C, 0x61C), (0x115F, 0x1160), (0x17B4, 0x17B5)),
+    *((0x180B, 0x180F), (0x200B, 0x200F), (0x2060, 0x206F), (0x2800, 0x2800), (0x3164, 0x3164)),
+    *((0xFE00, 0xFE0F), (0xFEFF, 0xFEFF), (0xFFA0, 0xFFA0), (0xFFF0, 0xFFF8), (0xE0000, 0xE0FFF)),
+)
+"""Unicode's *Default_Ignorable_Code_Point* without musical and shorthand marks, and the empty Braille cell."""
+_JOINERS = frozenset("\u200c\u200d\ufe0e\ufe0f")
+_NAME_MAX = 128
+_USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*\$?")
+_BOM = "\ufeff"
+
+
+def read_job(fields: Mapping[str, Any]) -> JobSpec:
+    """Build the spec of a job from its JSON object; raises Invalid naming every wrong field.
+
+    This compiles the job's patterns in this process. Nodes use `croncord.service.patterns` instead.
+    """
+    spec = read_job_fields(fields)
+    check_consistency(spec, compile_error)
+    return spec
+
+
+def read_job_without_patterns(fields: Mapping[str, Any]) -> JobSpec:
+    """Like `read_job`, for a job whose patterns were checked before or will be checked later."""
+    spec = read_job_fields(fields)
+    check_consistency(spec, lambda _pattern: "")
+    return spec
+
+
+def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
+    """First step of `read_job`: check each field by itself. Raises Invalid."""
+    _check_size(fields)
+    tidy = plain_fields({n: value for n, value in fields.items() if n not in READ_ONLY})
+    if isinstance(tidy.get("script"), str):
+        tidy["script"] = tidy_script(tidy["script"])
+    typed = islice(wrong_fields(JobSpec, tidy), ERRORS_MAX)
+    errors = [explain_misplaced(error) for error in typed if error.field != "schedule"]
+    errors += _timing_errors(tidy)
+    wrong = {error.field.partition(".")[0] for error in errors}
+    for name, check in _CHECKS.items():
+        if name in tidy and name not in wrong:
+            errors += check(tidy[name])
+    if errors:
+        raise Invalid(errors)
+    tidy.setdefault("schedule", ["@manual"])
+    spec = msgspec.convert(tidy, JobSpec)
+    return msgspec.structs.replace(
+        spec,
+        tags=tuple(dict.fromkeys(spec.tags)),
+        secrets=tuple(dict.fromkeys(spec.secrets)),
+        parameters=with_plain_defaults(spec.parameters),
+        start_at=spec.start_at and utc_milliseconds(spec.start_at),
+        end_at=spec.end_at and utc_milliseconds(spec.end_at),
+    )
+
+
+def check_consistency(spec: JobSpec, check_pattern: PatternCheck) -> None:
+    """Second step of `read_job`: check the fields against each other. Raises Invalid."""
+    if errors := list(_contradictions(spec, check_pattern)):
+        raise Invalid(errors)
+
+
+def _check_size(fields: Mapping[str, Any]) -> None:
+    """Reject huge lists by their length, before their entries are validated one by one."""
+    left = ENTRIES_MAX
+    for name, value in fields.items():
+        pending = [value]
+        while pending:
+            item = pending.pop()
+            if isinstance(item, dict | list | tuple):
+                left -= len(item)
+                if left < 0:
+                    message = f"is too large: a job may have at most {ENTRIES_MAX} list items and keys in total"
+                    raise Invalid([FieldError(str(name)[:64], message)])
+                pending += item.values() if isinstance(item, dict) else item
+
+
+def tidy_script(text: str) -> str:
+    """Drop a byte order mark; turn the line ends of a Windows file into those of a script.
+
+    A file is a Windows file when every line ends so; one with mixed line ends is left as it is.
+    """
+    text = text.removeprefix(_BOM)
+    lines = text.count("\n")
+    return text.replace("\r\n", "\n") if lines and text.count("\r\n") == lines else text
+
+
+def decode_script(data: bytes) -> str:
+    """Read the bytes of a script file; raises Invalid when they are no text."""
+    if len(data) > 2 * SCRIPT_BYTES_MAX:
+        raise Invalid([FieldError("script", _too_long(len(data)))])
+    return decode_text(data, "script")
+
+
+def environment_errors(environment: object, field: str = "environment") -> Iterator[FieldError]:
+    """Yield what keeps well-typed variables from being given to a program."""
+    assert isinstance(environment, Mapping)
+    if len(environment) > ENVIRONMENT_ENTRIES_MAX:
+        yield FieldError(
+            field,
+            f"has {len(environment)} entries; at most {ENVIRONMENT_ENTRIES_MAX} are allowed",
+        )
+        return
+    total = 0
+    for name, value in environment.items():
+        size = len(f"{name}={value}".encode(errors="replace"))
+        total += size
+        if name.startswith("CRONCORD_"):
+            yield FieldError(
+                f"{field}.{name}",
+                "must not begin with CRONCORD_: variables with that prefix are set by CronCord",
+            )
+        elif "\0" in value:
+            yield FieldError(f"{field}.{name}", "must not contain NUL characters")
+        elif size > VARIABLE_BYTES_MAX:
+            yield FieldError(
+                f"{field}.{name}", f"is {size} bytes long; at most {VARIABLE_BYTES_MAX} are allowed"
+            )
+    if total > ENVIRONMENT_BYTES_MAX:
+        yield FieldError(
+            field, f"is {total} bytes long; at most {ENVIRONMENT_BYTES_MAX} are allowed"
+        )
+
+
+def name_errors(name: object) -> Iterator[FieldError]:
+    """Yield what is wrong with a name of the right length without `/` and ASCII controls."""
+    assert isinstance(name, str)
+    if name != name.strip():
+        yield FieldError("name", "must not begin or end with a space")
+    elif name in {".", ".."}:
+        yield FieldError("name", "must not be `.` or `..`, which have a special meaning in URLs")
+    elif strange := next((c for c in name if _is_invisible(c)), None):
+        yield FieldError(
+            "name",
+            f"must not contain the character U+{ord(strange):04X}, which is invisible",
+        )
+
+
+def composed(name: str) -> str:
+    """Return a name with each accented letter as one character, as most keyboards give it.
+
+    Others send letter and accent apart, which looks the same in every list.
+    """
+    whole = unicodedata.normalize("NFC", name[:_NAME_MAX]) + name[_NAME_MAX:]
+    return whole if len(whole) <= _NAME_MAX else name
+
+
+def look_alike_errors(name: str, field: str = "name") -> Iterator[FieldError]:
+    """Yield what keeps a name from being given now; one that was given before stays good.
+
+    With characters that leave no mark, and with spaces of other kinds or side by side, two names look
+    the same in every list.
+    """
+    if " ".join(name.split()) != name:
+        yield FieldError(field, "must separate words with single regular spaces")
+        return
+    for before, character in zip(" " + name, name, strict=False):
+        if _leaves_no_mark(character) and not (character in _JOINERS and _is_joined(before)):
+            message = f"must not contain the character U+{ord(character):04X}, which is invisible"
+            yield FieldError(field, message)
+            return
+
+
+def _leaves_no_mark(character: str) -> bool:
+    code = ord(character)
+    return any(first <= code <= last for first, last in _UNMARKED)
+
+
+def _is_joined(before: str) -> bool:
+    """Whether a joiner after that character changes how the text looks: in emoji and some scripts."""
+    is_part = unicodedata.category(before) in {"So", "Sk", "Mn", "Mc"}
+    return is_part or unicodedata.bidirectional(before) == "AL"
+
+
+def _is_invisible(character: str) -> bool:
+    if character in _BIDIRECTIONAL:
+        return True
+    return unicodedata.category(character) in {"Cc", "Cs", "Zl", "Zp"}
+
+
+def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
+    """Zone and clock-change policy first, so that a wrong zone is told once, not per expression."""
+    zone, dst = fields.get("timezone", "UTC"), fields.get("dst", "cron")
+    dst = dst if dst in ("cron", "once", "skip", "every") else "cron"
+    if not isinstance(zone, str):
+        zone = "UTC"  # told already, as of the wrong type
+    try:
+        check_schedule("@manual", zone, dst)
+    except ScheduleError as error:
+        yield from error.errors
+        zone = "UTC"
+    schedule = fields.get("schedule", ["@manual"])
+    if not isinstance(schedule, list | tuple):
+        yield FieldError("schedule", "must be one expression or a list of them")
+        return
+    if not 1 <= len(schedule) <= SCHEDULES_MAX:
+        yield FieldError(
+            "schedule",
+            f"has {len(schedule)} expressions; specify 1 to {SCHEDULES_MAX}, or `@manual` for no schedule",
+        )
+        return
+    for expr in schedule:
+        try:
+            check_schedule(expr, zone, dst)
+        except ScheduleError as error:
+            which = f"{expr!r}: " if len(schedule) > 1 else ""
+            yield from (FieldError(e.field, f"{which}{e.message}") for e in error.errors)
+
+
+def _script_errors(script: str) -> Iterator[FieldError]:
+    size = len(script.encode(errors="replace"))
+    if not script.strip():
+        yield FieldError("script", "is empty")
+    elif size > SCRIPT_BYTES_MAX:
+        yield FieldError("script", _too_long(size))
+    elif "\0" in script:
+        where = script.count("\n", 0, script.index("\0")) + 1
+        yield FieldError(
+            "script", f"line {where} contains a NUL character; the script must be UTF-8 text"
+        )
+
+
+def _too_long(size: int) -> str:
+    return f"is {size} bytes long; at most {SCRIPT_BYTES_MAX} are allowed"
+
+
+def _directory_errors(directory: str) -> Iterator[FieldError]:
+    if directory and not directory.startswith("/"):
+        yield FieldError("working_directory", "must be an absolute path, beginning with `/`")
+    elif "\0" in directory:
+        yield FieldError("working_directory", "must not contain NUL characters")
+
+
+def _user_errors(user: str) -> Iterator[FieldError]:
+    if user and not _USER.fullmatch(user):
+        yield FieldError("user", "must be a Unix user name, such as www-data")
+
+
+def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[FieldError]:
+    if spec.start_at and spec.end_at and spec.end_at <= spec.start_at:
+        yield FieldError("end_at", "must be after start_at")
+    if both := next((name for name in spec.secrets if name in spec.environment), None):
+        yield FieldError("secrets", f"{both} is also defined in `environment`")
+    yield from declaration_errors(spec, check_pattern)
+    names = [name_and_places(lock)[0] for lock in spec.locks]
+    if twice := next((name for name in names if names.count(name) > 1), None):
+        yield FieldError("locks", f"lists {twice} twice")
+    retries = spec.retries
+    if retries.max_delay_seconds < retries.delay_seconds:
+        yield FieldError(
+            "retries.max_delay_seconds",
+            f"{retries.max_delay_seconds} is less than retries.delay_seconds ({retries.delay_seconds}), the delay before the first retry",
+        )
+
+
+def _deadline_errors(must_end_by: str) -> Iterator[FieldError]:
+    try:
+        if must_end_by:
+            deadline(must_end_by, "UTC", datetime(2026, 1, 1, tzinfo=UTC))
+    except ValueError as error:
+        yield FieldError("must_end_by", str(error))
+
+
+_CHECKS = {
+    "name": name_errors,
+    "script": _script_errors,
+    "environment": environment_errors,
+    "working_directory": _directory_errors,
+    "user": _user_errors,
+    "must_end_by": _deadline_errors,
+}

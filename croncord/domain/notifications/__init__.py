@@ -1,0 +1,1 @@
+"""Alerts and notifications: values, routing rules and message text."""

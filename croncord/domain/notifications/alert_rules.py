@@ -1,0 +1,189 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Alerts and recoveries that a finished run causes, from feature level 4 on. Pure.
+
+`croncord.domain.notifications.routing.judge` is the rule below that feature level.
+"""
+
+from collections.abc import Container, Iterable, Sequence
+from datetime import datetime, timedelta
+from typing import Final, cast
+
+import msgspec
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import JobKind, Watch
+from croncord.domain.notifications.routing import KIND_OF, Judgement
+from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
+
+STUCK_AFTER: Final = timedelta(hours=1)
+"""Scheduled runs that are skipped because of an active run cause an alert once it is this old."""
+CONFIGURED_STOPS: Final = frozenset(
+    {Reason.PAUSED, Reason.CLUSTER_PAUSED, Reason.CALENDAR, Reason.OUTSIDE_DATES}
+)
+USER_DECISIONS: Final = frozenset({Reason.REFUSED, Reason.DELETED})
+_BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
+_MAY_BE_OLD: Final = _BACKFILLS | {Source.RERUN, Source.DEPENDENCY}
+"""These can be for any past due time; a step is, after a rerun of an earlier step."""
+
+
+def judge_run(
+    run: Run,
+    watch: Watch,
+    job: Job,
+    *,
+    wanted: Sequence[JobKind],
+    others: Iterable[Run],
+    at: datetime,
+) -> Judgement:
+    """Return the notifications for a finished run, and the job's alert state after it.
+
+    `others` are the job's active and recent runs. They are read only if the decision needs them.
+    """
+    scope = overlap_scope(job.spec.target, run.target)
+    watch = msgspec.structs.replace(
+        watch,
+        long_runs=tuple(run_id for run_id in watch.long_runs if run_id != run.id),
+        deadlines={run_id: it for run_id, it in watch.deadlines.items() if run_id != run.id},
+    )
+    if run.state is RunState.SUCCEEDED:
+        return _judge_success(run, watch, job, wanted=wanted, others=others, at=at)
+    kind = KIND_OF.get(run.state)
+    if kind is None and _is_dropped(run):
+        if not alerts_once(gates_of(run), run.reason):
+            kind = "missed"
+        elif scope not in watch.skipping and _is_persistent(run, job, others, at):
+            kind = "missed"
+            watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
+    if kind is None:
+        return Judgement((), watch)
+    watch = with_alert(watch, scope, kind, due=min(run.nominal_time, at), wanted=wanted)
+    return Judgement((kind,) if kind in wanted else (), watch)
+
+
+def with_alert(
+    watch: Watch, scope: str, kind: JobKind, *, due: datetime | None, wanted: Sequence[JobKind]
+) -> Watch:
+    """Open an alert. An alert that was sent is not replaced by one that is not, or by `too_long`.
+
+    With `due`, a step, rerun or backfill for an older due time does not end it.
+    """
+    dues = {} if due is None else {scope: max(due, watch.trouble_due.get(scope, due))}
+    known = watch.trouble.get(scope)
+    if known in wanted:
+        is_kept = kind == "too_long" or kind not in wanted
+    else:
+        is_kept = known is not None and kind == "too_long" and kind not in wanted
+    return msgspec.structs.replace(
+        watch,
+        trouble=watch.trouble if is_kept else watch.trouble | {scope: kind},
+        trouble_due=watch.trouble_due | dues,
+    )
+
+
+def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[JobKind]) -> Watch:
+    """Merge the alerts for removed nodes into the job's own, which a success on any node ends."""
+    gone = sorted(scope for scope in watch.trouble if scope and scope not in nodes)
+    if not gone:
+        return watch
+    for scope in gone:
+        kind, due = cast("JobKind", watch.trouble[scope]), watch.trouble_due.get(scope)
+        watch = with_alert(watch, "", kind, due=due, wanted=wanted)
+    kept = watch.trouble.keys() - gone
+    return msgspec.structs.replace(
+        watch,
+        trouble={scope: it for scope, it in watch.trouble.items() if scope in kept},
+        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope in kept},
+        skipping=tuple(scope for scope in watch.skipping if scope in kept),
+    )
+
+
+def is_outdated(run: Run, others: Iterable[Run]) -> bool:
+    """Whether the run is a backfill, or was created after a run for a later due time had ended."""
+    source = source_of(run)
+    if source in _BACKFILLS:
+        return True
+    return source in _MAY_BE_OLD and any(
+        other.nominal_time > run.nominal_time
+        and other.finished_at is not None
+        and other.nominal_time <= other.finished_at <= run.decided_at
+        and other.reason not in CONFIGURED_STOPS
+        for other in others
+    )
+
+
+def _is_dropped(run: Run) -> bool:
+    """Whether CronCord gave the run up, for a cause that has no alert of its own."""
+    if run.state is RunState.KILLED:
+        return run.reason is Reason.REPLACED
+    return run.reason not in {*USER_DECISIONS, Reason.DEPENDENCY_FAILED, Reason.NODE_LEFT}
+
+
+def alerts_once(gates: Gates, reason: str | None) -> bool:
+    """Whether the same cause is likely to drop the job's next run, so that one alert is enough."""
+    rule = gates.skip_alert
+    return rule == "persistent" or (rule == "step" and reason in CONFIGURED_STOPS)
+
+
+def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
+    """Whether a repeating skip means that work is not being done."""
+    if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
+        return True
+    if run.reason is Reason.REPLACED:  # its successor waits for the lock from the end of the queue
+        return run.state is RunState.SKIPPED and bool(run.locks)
+    scope = overlap_scope(job.spec.target, run.target)
+    return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY) and any(
+        other.is_open
+        and not (other.is_later or other.awaits_approval)
+        and gates_of(other).overlap != "own_limit"
+        and overlap_scope(job.spec.target, other.target) == scope
+        and at - max(other.decided_at, other.nominal_time) > STUCK_AFTER
+        for other in others
+    )
+
+
+def _judge_success(
+    run: Run,
+    watch: Watch,
+    job: Job,
+    *,
+    wanted: Sequence[JobKind],
+    others: Iterable[Run],
+    at: datetime,
+) -> Judgement:
+    # An alert without a node, such as a skipped step of an every-node job, ends on any node.
+    scopes = {"", overlap_scope(job.spec.target, run.target)} & watch.trouble.keys()
+    is_current = not is_outdated(run, others)
+    ended = {
+        scope
+        for scope in scopes
+        if _resolves(run, watch.trouble_due.get(scope), at, is_current=is_current)
+    }
+    was_alerted = any(watch.trouble[scope] in wanted for scope in ended)
+    watch = msgspec.structs.replace(
+        watch,
+        trouble={scope: it for scope, it in watch.trouble.items() if scope not in ended},
+        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in ended},
+        skipping=tuple(scope for scope in watch.skipping if scope not in ended),
+    )
+    if is_current:
+        was_alerted |= watch.is_late and "late" in wanted
+        since = watch.since
+        if job.spec.expect_within_seconds is not None:
+            finished_at = run.finished_at or run.decided_at
+            since = max(since or finished_at, finished_at)
+        watch = msgspec.structs.replace(watch, since=since, is_late=False)
+    is_open = any(watch.trouble[scope] in wanted for scope in scopes - ended)
+    is_open |= watch.is_late and "late" in wanted
+    is_recovery = was_alerted and not is_open and "recovery" in wanted
+    kind: JobKind = "recovery" if is_recovery else "success"
+    return Judgement((kind,) if kind in wanted else (), watch, leaves_alert_open=is_open)
+
+
+def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:
+    """Whether a success ends an alert about that due time."""
+    if due is None or due > at:  # a later one: the clock was set back
+        return is_current
+    return run.nominal_time >= due or source_of(run) not in _MAY_BE_OLD

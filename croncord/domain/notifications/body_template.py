@@ -1,0 +1,65 @@
+"""The body that a webhook is given instead of the usual one: JSON with names in braces. Pure.
+
+{"summary": "{headline}", "labels": {"job": "{job}", "status": "{exit_code}"}}
+"""
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any, Final
+
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.text import headline, output, text
+
+_NAME: Final = re.compile(r"\{([a-z_]+)\}")
+
+
+NAMES: Final[Mapping[str, Callable[[Notice], str]]] = MappingProxyType(
+    {
+        "event": lambda notice: notice.kind,
+        "headline": headline,
+        "text": text,
+        "output": output,
+        "job": lambda notice: notice.job,
+        "run": lambda notice: notice.run_id,
+        "state": lambda notice: notice.state,
+        "node": lambda notice: notice.node,
+        "exit_code": lambda notice: "" if notice.exit_code is None else str(notice.exit_code),
+        "at": lambda notice: iso_utc(notice.at),
+        "id": lambda _: "",
+        "link": lambda _: "",
+    }
+)
+"""What the names stand for; `id` and `link` are known where a notice is sent."""
+
+
+def filled(body: str, notice: Notice, *, delivery_id: str, link: str) -> Any:
+    """Return the JSON with each name replaced in its strings."""
+    known = {name: value(notice) for name, value in NAMES.items()}
+    known |= {"id": delivery_id, "link": link, "text": text(notice, link)}
+
+    def fill(part: Any) -> Any:
+        match part:
+            case str():
+                return _NAME.sub(lambda found: known.get(found[1], found[0]), part)
+            case list():
+                return [fill(item) for item in part]
+            case dict():
+                return {key: fill(item) for key, item in part.items()}
+        return part
+
+    return fill(json.loads(body))
+
+
+def wrong_body(body: str) -> str:
+    """Return what is wrong with a body, empty if nothing is."""
+    try:
+        json.loads(body)
+    except (ValueError, RecursionError) as error:
+        return f"must be JSON: {error}"
+    unknown = sorted({found[1] for found in _NAME.finditer(body)} - NAMES.keys())
+    if unknown:
+        return f"{{{unknown[0]}}} is not a known placeholder; use one of {', '.join(f'{{{name}}}' for name in NAMES)}"
+    return ""

@@ -1,0 +1,142 @@
+"""The kinds of channels: what each is called, what it needs to be told, and how fast it may be given notices.
+
+Command line, form, documentation and services read it here. `croncord.notify.sinks` knows how each is spoken to.
+"""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final, Literal
+from urllib.parse import urlsplit
+
+import msgspec
+
+from croncord.domain.notifications.model import ChannelKind
+
+ChannelField = Literal["url", "key", "chat", "to", "command", "body"]
+
+
+class KindOfChannel(msgspec.Struct, frozen=True, kw_only=True):
+    """What people and programs need to know of a kind."""
+
+    title: str
+    needs: tuple[ChannelField, ...]
+    takes: tuple[ChannelField, ...] = ()
+    """What may be given besides."""
+    get: str
+    """Where people find what it needs."""
+    url: str = ""
+    """Where the service is, unless another address is given."""
+    hosts: tuple[str, ...] = ()
+    """Hosts, or the ends of their names, whose addresses belong to the service."""
+    apart_seconds: float = 0.0
+    """So much time the service wants between two notices."""
+
+
+KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
+    {
+        "slack": KindOfChannel(
+            title="Slack",
+            needs=("url",),
+            get="the incoming webhook URL of your Slack app, or the webhook URL of a Slack workflow with the variable “text”",
+            hosts=("hooks.slack.com",),
+            apart_seconds=1.1,
+        ),
+        "teams": KindOfChannel(
+            title="Microsoft Teams",
+            needs=("url",),
+            get="the URL of the Teams workflow “Send webhook alerts to a channel”",
+            hosts=(
+                ".webhook.office.com",
+                ".logic.azure.com",
+                ".powerplatform.com",
+                ".powerautomate.com",
+            ),
+            apart_seconds=0.3,
+        ),
+        "discord": KindOfChannel(
+            title="Discord",
+            needs=("url",),
+            get="a Discord webhook URL (in Discord: the channel's settings > Integrations)",
+            hosts=("discord.com", "discordapp.com"),
+            apart_seconds=0.5,
+        ),
+        "google-chat": KindOfChannel(
+            title="Google Chat",
+            needs=("url",),
+            get="a Google Chat webhook URL (in Google Chat: the space's settings > Apps & integrations)",
+            hosts=("chat.googleapis.com",),
+            apart_seconds=1.1,
+        ),
+        "mattermost": KindOfChannel(
+            title="Mattermost",
+            needs=("url",),
+            get="a Mattermost incoming webhook URL (in Mattermost: Integrations)",
+        ),
+        "telegram": KindOfChannel(
+            title="Telegram",
+            needs=("key", "chat"),
+            takes=("url",),
+            get="a bot token from @BotFather, and the ID of a chat that the bot is in",
+            url="https://api.telegram.org",
+            hosts=("api.telegram.org",),
+            apart_seconds=3.1,
+        ),
+        "pagerduty": KindOfChannel(
+            title="PagerDuty",
+            needs=("key",),
+            takes=("url",),
+            get="the integration key of a PagerDuty Events API V2 integration",
+            url="https://events.pagerduty.com",
+            hosts=("events.pagerduty.com", "events.eu.pagerduty.com"),
+            apart_seconds=0.5,
+        ),
+        "opsgenie": KindOfChannel(
+            title="Opsgenie",
+            needs=("key",),
+            takes=("url",),
+            get="the API key of an API integration in Jira Service Management or Opsgenie; Opsgenie shuts down on 5 April 2027",
+            url="https://api.opsgenie.com",
+            hosts=("api.opsgenie.com", "api.eu.opsgenie.com"),
+        ),
+        "alertmanager": KindOfChannel(
+            title="Prometheus Alertmanager",
+            needs=("url",),
+            takes=("key",),
+            get="its base URL, such as http://alertmanager:9093; if it requires authentication, add user:password@ to the URL or give a bearer token as the key",
+        ),
+        "ntfy": KindOfChannel(
+            title="ntfy",
+            needs=("url",),
+            takes=("key",),
+            get="the URL of an ntfy topic, and an access token if the topic requires one",
+            hosts=("ntfy.sh",),
+        ),
+        "email": KindOfChannel(
+            title="Email",
+            needs=("to",),
+            get="the recipients' email addresses; also set an SMTP server in CronCord's notification settings",
+        ),
+        "webhook": KindOfChannel(
+            title="Webhook",
+            needs=("url",),
+            takes=("body",),
+            get="any URL that accepts a JSON POST request",
+        ),
+        "command": KindOfChannel(
+            title="Command",
+            needs=("command",),
+            get="the name of a command that the nodes allow with --notify-command",
+        ),
+    }
+)
+
+
+def service_at(url: str) -> ChannelKind | None:
+    """Return the kind whose service an address belongs to."""
+    host = urlsplit(url).hostname or ""
+    for kind, about in KINDS.items():
+        if any(
+            host == known or (known[0] == "." and host.endswith(known)) for known in about.hosts
+        ):
+            return kind
+    return None

@@ -1,0 +1,160 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""When something is told about a job, when a delivery is tried again. Pure decisions."""
+
+from datetime import datetime, timedelta
+
+import msgspec
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import JobKind, NotifySettings, Route, Watch
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.record import Run
+
+KEPT_FOR = timedelta(hours=24)
+"""A delivery that nobody took for so long is dropped."""
+TRIES_MIN = 20
+"""But not before so many tries: the clock may have been ahead, or all nodes were off."""
+_FIRST_DELAY_SECONDS = 15.0
+_DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
+"""For channels that cannot be reached, and for those that answer and refuse."""
+LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
+UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
+"""The delays before another copy of an email that was transmitted but not confirmed."""
+UNCONFIRMED_MAX = len(UNCONFIRMED_DELAYS) + 1
+
+KIND_OF: dict[RunState, JobKind] = {
+    RunState.FAILED: "failure",
+    RunState.TIMED_OUT: "failure",
+    RunState.LOST: "lost",
+    RunState.MISSED: "missed",
+}
+
+
+class Judgement(msgspec.Struct, frozen=True):
+    """What a final row leads to."""
+
+    kinds: tuple[JobKind, ...]
+    watch: Watch
+    leaves_alert_open: bool = False
+    """Whether the run succeeded for an older due time than that of an open alert."""
+
+
+def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
+    """Return which kinds of notices are made of a job."""
+    return () if job.spec.notify.muted else job.spec.notify.on or settings.on
+
+
+def channels_of(job: Job, settings: NotifySettings) -> tuple[str, ...]:
+    """Return the names of the channels that a job's notices go to, each once."""
+    routed = [name for route in settings.routes if _fits(job, route) for name in route.channels]
+    return tuple(dict.fromkeys(job.spec.notify.channels or routed or settings.channels))
+
+
+def _fits(job: Job, route: Route) -> bool:
+    if route.tag and route.tag not in job.spec.tags:
+        return False
+    return job.name.startswith(route.prefix)
+
+
+def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgement:
+    """Return the notifications for a finished run below feature level 4, and the new alert state.
+
+    Killed and skipped runs neither open nor end an alert. `croncord.domain.notifications.alert_rules` has the
+    current rule.
+    """
+    wanted = kinds_of(job, settings)
+    place = overlap_scope(job.spec.target, row.target)
+    trouble = dict(before.trouble)
+    kinds: list[JobKind] = []
+    since, is_late = before.since, before.is_late
+    if kind := KIND_OF.get(row.state):
+        trouble[place] = kind
+        kinds.append(kind)
+    elif row.state is RunState.SUCCEEDED:
+        was = trouble.pop(place, "")
+        is_fresh = row.trigger is not Trigger.BACKFILL
+        if was in wanted or (is_fresh and is_late and "late" in wanted):
+            kinds.append("recovery")
+        if "recovery" not in kinds or "recovery" not in wanted:
+            kinds.append("success")
+        if is_fresh:
+            is_late = False
+            if job.spec.expect_within_seconds is not None:
+                ended = row.finished_at or row.decided_at
+                since = max(since or ended, ended)
+    watch = Watch(
+        trouble=trouble,
+        long_runs=tuple(run_id for run_id in before.long_runs if run_id != row.id),
+        deadlines={run_id: it for run_id, it in before.deadlines.items() if run_id != row.id},
+        since=since,
+        is_late=is_late,
+    )
+    return Judgement(tuple(kind for kind in kinds if kind in wanted), watch)
+
+
+def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
+    """Whether a job has had no success for longer than it says, and that was not told yet.
+
+    Nothing is expected of a paused job. A pause of the whole cluster is no excuse: a forgotten one is
+    just what this is to find.
+    """
+    limit = job.spec.expect_within_seconds
+    if limit is None or watch.since is None or watch.is_late or job.spec.paused:
+        return False
+    return now - watch.since > timedelta(seconds=limit)
+
+
+def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
+    """Whether a run goes on for longer than its job says, and that was not told yet."""
+    limit = job.spec.notify.too_long_seconds
+    if limit is None or run.state is not RunState.RUNNING or run.claimed_at is None:
+        return False
+    return run.id not in watch.long_runs and now - run.claimed_at > timedelta(seconds=limit)
+
+
+def is_news(run_id: str, deadline: datetime, watch: Watch, now: datetime) -> bool:
+    """Whether a run's deadline is to be told of: once before it has come, and once after."""
+    told = watch.deadlines.get(run_id)
+    return told is None or (not told and now >= deadline)
+
+
+def with_long_run(job: Job, run: Run, watch: Watch) -> Watch:
+    """Remember that a run was told of as taking too long; its success ends that."""
+    watch = msgspec.structs.replace(watch, long_runs=(*watch.long_runs, run.id))
+    return with_trouble(job, run, watch)
+
+
+def with_trouble(job: Job, run: Run, watch: Watch) -> Watch:
+    """Remember that a run was told of before its end; its success is then the end of trouble."""
+    trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | watch.trouble
+    return msgspec.structs.replace(watch, trouble=trouble)
+
+
+def started_anew(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watch:
+    """Return the watch of a job that was saved, paused or resumed."""
+    trouble = {
+        place: kind
+        for place, kind in watch.trouble.items()
+        if overlap_scope(job.spec.target, place) == place
+    }
+    has_deadline = bool(job.spec.must_end_by)
+    watch = msgspec.structs.replace(
+        watch,
+        trouble_due={scope: due for scope, due in watch.trouble_due.items() if scope in trouble},
+        skipping=tuple(scope for scope in watch.skipping if scope in trouble),
+        unmet=watch.unmet if has_deadline and not job.spec.paused else (),
+        last_deadline=watch.last_deadline if has_deadline else None,
+    )
+    if job.spec.expect_within_seconds is None:
+        return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)
+    if watch.since is None or resumed:
+        return msgspec.structs.replace(watch, trouble=trouble, since=at, is_late=False)
+    return msgspec.structs.replace(watch, trouble=trouble)
+
+
+def next_try(at: datetime, tries: int, *, reached: bool) -> datetime:
+    """Return when a delivery is tried again after `tries` failures: 15 s, twice that, and so on."""
+    doublings = min(max(tries - 1, 0), 10)
+    seconds = min(_FIRST_DELAY_SECONDS * 2**doublings, _DELAY_SECONDS_MAX[reached])
+    return at + timedelta(seconds=seconds)

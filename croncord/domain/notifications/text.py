@@ -1,0 +1,236 @@
+"""A notice in words, and as the JSON that webhooks and commands are given. Pure."""
+
+import re
+from datetime import datetime, timedelta
+from typing import Any
+
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.notifications.alert_rules import alerts_once
+from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.gates import GATES, Source
+from croncord.text.ansi import readable
+
+_HOW = {"failed": "failed", "timed_out": "timed out"}
+_RUN_OF = {
+    "manual": "manual run",
+    "delayed": "delayed run",
+    "webhook": "webhook run",
+    "pausable_webhook": "webhook run",
+    "dependency": "workflow step",
+    "backfill": "backfill run",
+    "backfill_step": "backfill step",
+    "rerun": "rerun",
+    "ping": "ping",
+}
+"""By `Notice.source`; all others are scheduled runs."""
+_DROPPED_BECAUSE = {
+    "overlap": "another run of the job was still active",
+    "cluster_delay": "the cluster was late with the previous run",
+    "queue_full": "the job's queue was full",
+    "lock_held": "a lock was not free",
+    "replaced": "a newer run replaced it",
+    "paused": "the job was paused",
+    "cluster_paused": "the cluster was paused",
+    "calendar": "a calendar blocked it",
+    "outside_dates": "it was outside the job's start and end dates",
+    "permission_revoked": "its requester is no longer allowed to run the job",
+    "expired": "it expired before it could start",
+}
+_CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
+"""What calls a whole channel in chats that do not ask for `<!channel>`."""
+
+
+def headline(notice: Notice) -> str:
+    """Return one sentence without a full stop, fit for the subject of a mail."""
+    job = notice.job or "a job"
+    sentences = {
+        "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_row(notice)}",
+        "recovery": f"{job} recovered{_still(notice)}",
+        "success": f"{job} succeeded{_still(notice)}",
+        "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
+        "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
+        "late": f"{job} is late: no successful run{_since(notice)}",
+        "too_long": _deadline(job, notice)
+        or f"{job} is taking too long: it has been running{_for(notice)}",
+        "approval": f"a run of {job} is waiting for approval",
+        "unusual": f"unusual run of {job}: {notice.detail}",
+        "no_quorum": f"{notice.node} has lost quorum and cannot start runs",
+        "quorum": f"{notice.node} has regained quorum",
+        "delayed": f"the cluster has repeatedly delayed or skipped scheduled runs{_since(notice)}",
+        "on_time": "the cluster starts scheduled runs on time again",
+        "clock": f"the clock of {notice.node} was set back: upcoming runs were rescheduled",
+        "calendar": f"the calendar {notice.calendar} "
+        + (
+            "cannot be fetched from its URL"
+            if notice.detail
+            else "can be fetched from its URL again"
+        ),
+        "report": notice.detail.partition("\n")[0],
+        "test": "this is a test notification",
+    }
+    return " ".join(sentences[notice.kind].split())
+
+
+def text(notice: Notice, link: str = "") -> str:
+    """Return all that is told, in lines; plain text."""
+    lines = [f"CronCord: {headline(notice)}.", *circumstances(notice)]
+    if link:
+        lines.append(link)
+    if said := output(notice):
+        lines += ["", "Last lines of the logs:", said]
+    return readable("\n".join(lines))
+
+
+def circumstances(notice: Notice) -> list[str]:
+    """Return what is told besides the headline, the link and the output."""
+    if notice.kind == "report":
+        return readable(notice.detail).split("\n")[1:]
+    lines = []
+    if notice.nominal_time is not None:
+        where = f" on {notice.node}" if notice.node else ""
+        attempt = f", attempt {max(1, notice.attempt)}" if notice.run_id else ""
+        lines.append(f"Scheduled for {_clock(notice.nominal_time)}{where}{attempt}.")
+    if _is_repeating_skip(notice):
+        lines.append("Further skips like this one are not reported until the job succeeds again.")
+    if notice.kind == "delayed":
+        lines.append("Run `croncord doctor` for advice.")
+    if notice.kind == "approval":
+        lines += notice.detail.split("\n")
+    elif notice.detail and notice.kind != "unusual":
+        lines.append(f"Sent by {notice.detail}." if notice.kind == "test" else notice.detail)
+    return [readable(line) for line in lines]
+
+
+def output(notice: Notice) -> str:
+    """Return the end of the output where it tells why, without what only a terminal obeys."""
+    if notice.kind not in ("failure", "lost"):
+        return ""
+    return readable(notice.excerpt.rstrip())
+
+
+def link_to(url: str, notice: Notice) -> str:
+    """Return the address of the run's page, else of the job's; empty when there is none."""
+    if not url:
+        return ""
+    has_no_record_yet = notice.state == "running" and not notice.node  # an external run
+    if notice.run_id and not has_no_record_yet:
+        return f"{url.rstrip('/')}/runs/{notice.run_id}"
+    return f"{url.rstrip('/')}/jobs/{notice.job_id}" if notice.job_id else ""
+
+
+def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> dict[str, Any]:
+    """Return what a webhook is sent.
+
+    `text` is what Slack's incoming webhooks show, and those that took over their form; `&`, `<` and
+    `>` in it are escaped as Slack asks, and an invisible character stands in `@channel`, so that no
+    job's output can call a whole channel. The other fields are for programs. `id` is the same when a notice comes a second time.
+    """
+    link = link_to(url, notice)
+    job, run = None, None
+    if notice.job_id:
+        job = {"id": notice.job_id, "name": notice.job, "failures_in_a_row": notice.failures}
+    if notice.run_id:
+        run = {
+            "id": notice.run_id,
+            "state": notice.state,
+            "reason": notice.reason or None,
+            "node": notice.node or None,
+            "attempt": notice.attempt,
+            "nominal_time": _iso(notice.nominal_time),
+            "exit_code": notice.exit_code,
+            "signal": notice.signal,
+            "detail": notice.detail,
+            "excerpt": notice.excerpt,
+        }
+    return {
+        "text": slack_escaped(text(notice, link)),
+        "id": delivery_id,
+        "event": notice.kind,
+        "at": iso_utc(notice.at),
+        "cluster_id": cluster_id,
+        "node": notice.node or None,
+        "job": job,
+        "run": run,
+        "since": _iso(notice.since),
+        "more": notice.more,
+        "link": link or None,
+    }
+
+
+def calls_nobody(words: str) -> str:
+    """Put an invisible character into `@channel` and its kin, so that they are only words."""
+    return _CALLS_MANY.sub("@\u200b", words)
+
+
+def slack_escaped(words: str) -> str:
+    """Return text that Slack shows as it is."""
+    return calls_nobody(words).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+
+
+def _iso(instant: datetime | None) -> str | None:
+    return None if instant is None else iso_utc(instant)
+
+
+def _clock(instant: datetime) -> str:
+    return f"{instant:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _ending(notice: Notice) -> str:
+    if notice.signal is not None:
+        return f" (signal {notice.signal})"
+    if notice.exit_code:
+        return f" (exit code {notice.exit_code})"
+    return _because(notice)
+
+
+def _row(notice: Notice) -> str:
+    return f", {notice.failures} times in a row" if notice.failures > 1 else ""
+
+
+def _because(notice: Notice) -> str:
+    return f" ({notice.reason.replace('_', ' ')})" if notice.reason else ""
+
+
+def _missed(job: str, notice: Notice) -> str:
+    run = _RUN_OF.get(notice.source, "scheduled run")
+    if notice.state not in ("skipped", "killed"):
+        return f"{job} missed a {run}{_because(notice)}"
+    cause = _DROPPED_BECAUSE.get(notice.reason)
+    return f"a {run} of {job} was {notice.state}" + (
+        f" because {cause}" if cause else _because(notice)
+    )
+
+
+def _is_repeating_skip(notice: Notice) -> bool:
+    if notice.kind != "missed" or notice.state != "skipped" or not notice.source:
+        return False
+    return alerts_once(GATES[Source(notice.source)], notice.reason)
+
+
+def _still(notice: Notice) -> str:
+    if notice.leaves_alert_open:
+        return " for an earlier due time, but still has an open alert"
+    if not notice.still:
+        return ""
+    others = "another node" if notice.still == 1 else f"{notice.still} other nodes"
+    return f" on {notice.node}, but still has an open alert on {others}"
+
+
+def _since(notice: Notice) -> str:
+    return f" since {_clock(notice.since)}" if notice.since else ""
+
+
+def _deadline(job: str, notice: Notice) -> str:
+    if notice.must_end_by is None:
+        return ""
+    how = "missed" if notice.at >= notice.must_end_by else "is likely to miss"
+    more = f", and {notice.more} more before it" if notice.more else ""
+    return f"{job} {how} its deadline of {_clock(notice.must_end_by)}{more}"
+
+
+def _for(notice: Notice) -> str:
+    """Tell the time since the tick was due; the notice does not hold when the run was claimed."""
+    if notice.nominal_time is None:
+        return ""
+    passed = max(notice.at - notice.nominal_time, timedelta())
+    return f" since {_clock(notice.nominal_time)} ({int(passed.total_seconds())} s)"

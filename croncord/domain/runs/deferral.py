@@ -1,0 +1,79 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Distinguishes a job's own overlap from the cluster's delay, from feature level 4 on. Pure.
+
+A run is active for longer than its script runs: it waits for its assignment, its claim and the commit of
+its result. With `overlap = "skip"`, a scheduled run that finds an active run is therefore *deferred*. It is
+queued until the script's real start and duration show whether the two would have overlapped on time.
+"""
+
+from datetime import datetime, timedelta
+from typing import Final, NamedTuple
+
+from croncord.domain.model import Job
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.policy import jitter_seconds
+from croncord.domain.runs.record import Run, milliseconds
+
+ON_TIME: Final = timedelta(seconds=1)
+"""A start within this time is not late."""
+
+
+class Skip(NamedTuple):
+    """Why a scheduled run does not start."""
+
+    reason: Reason
+    detail: str
+
+
+class ScriptTime(NamedTuple):
+    """When a script started, and for how long it has run at least."""
+
+    started_at: datetime
+    duration: timedelta
+
+
+def overlap_with(run_id: str) -> Skip:
+    """Return the skip for a real overlap."""
+    return Skip(Reason.OVERLAP, f"run {run_id} was still active")
+
+
+def script_time(run: Run) -> ScriptTime | None:
+    """Return the script's time from a run's result; None if the script never started."""
+    if run.started_at is None or run.finished_at is None:
+        return None
+    return ScriptTime(run.started_at, run.finished_at - run.started_at)
+
+
+def is_scheduled(run: Run) -> bool:
+    """Whether the job's schedule created the run."""
+    return gates_of(run).overlap == "policy"
+
+
+def ready_at(run: Run, job: Job, now: datetime) -> datetime:
+    """Return when the run's current attempt would have started in a cluster without any delay."""
+    is_retry = bool(run.attempts) and run.attempts[-1].state is not RunState.LOST
+    was_queued = run.assigned_at != run.decided_at
+    waited_for_lock = bool(run.locks) and was_queued and (is_retry or not run.is_deferred)
+    if waited_for_lock or not is_scheduled(run):
+        return max(run.due_at, run.assigned_at or now)
+    if is_retry:
+        return run.due_at
+    jitter = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(run.nominal_time))
+    return run.nominal_time + timedelta(seconds=jitter)
+
+
+def skip_for(
+    scheduled_at: datetime, earlier: Run, job: Job, script: ScriptTime | None, now: datetime
+) -> Skip | None:
+    """Return why a scheduled time is skipped because of another run; None if it is not, as far as is known."""
+    created_at = earlier.nominal_time if is_scheduled(earlier) else earlier.decided_at
+    if max(created_at, earlier.nominal_time) - scheduled_at > ON_TIME:
+        return None
+    ready = ready_at(earlier, job, now)
+    if scheduled_at - ready > (script.duration if script else timedelta()):
+        return None
+    if script and script.started_at > scheduled_at and script.started_at - ready > ON_TIME:
+        late_seconds = (script.started_at - ready).total_seconds()
+        return Skip(Reason.CLUSTER_DELAY, f"run {earlier.id} started {late_seconds:.1f} s late")
+    return overlap_with(earlier.id)

@@ -1,0 +1,382 @@
+"""A row of the ledger as sentences: what was decided, by whom, by which rule. Pure.
+
+Every state and every reason of a row has its sentence here; `croncord.service.why` finds the row.
+"""
+
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from types import MappingProxyType
+
+import msgspec
+
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import JobSpec
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Attempt, Run
+from croncord.schedule import zone_info
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True):
+    """A decision or event, as a sentence."""
+
+    at: datetime | None
+    text: str
+    node: str | None = None
+    """The machine that decided it or on which it happened."""
+    term: int | None = None
+    rule: str | None = None
+    """The field of the job, or the rule of the cluster, that made it so."""
+
+
+def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
+    """Tell a row from its decision to where it stands; `spec` is the definition it pinned."""
+    told = [_due(run, spec), _decision(run, spec)]
+    if run.approval is not None and run.approval.at is not None:
+        text = f"{actor(run.approval.by)} approved the run."
+        told.append(Step(at=run.approval.at, text=text, rule="approver"))
+    for attempt in run.attempts:
+        told += _attempt(attempt, spec)
+    told += _standing(run, spec)
+    return told
+
+
+def when(instant: datetime) -> str:
+    """Return an instant as sentences write it."""
+    text = f"{instant:%Y-%m-%d %H:%M:%S}"
+    thousandths = instant.microsecond // 1000
+    return f"{text}.{thousandths:03d} UTC" if thousandths else f"{text} UTC"
+
+
+def span(seconds: float) -> str:
+    """Return a length of time, rounded to what matters: `7 s`, `90 min`, `3 h`."""
+    for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.1f}".removesuffix(".0") + f" {unit}"
+    return f"{seconds:.3f}".rstrip("0").rstrip(".") + " s"
+
+
+def actor(by: str) -> str:
+    """Return who decided, as a person says it."""
+    kind, _, name = by.partition(":")
+    if not by:
+        return "the cluster"
+    return f"the leader {name}" if kind == "node" else by
+
+
+def approver(run: Run) -> str:
+    """Return whose approval a run waits for."""
+    assert run.approval is not None, "it was asked for"
+    who = f"an {run.approval.role} of the job"
+    other = f" other than {run.approval.asked_by}" if run.approval.asked_by else ""
+    return f"{who}{other}, until {when(run.approval.until)},"
+
+
+_DUE = MappingProxyType(
+    {
+        Trigger.SCHEDULE: "The run was scheduled",
+        Trigger.CATCH_UP: "The run could not start on time; it was scheduled",
+        Trigger.EVERY_NODE: "The run was scheduled on every matching node",
+        Trigger.BACKFILL: "A backfill requested the run for a past scheduled time",
+        Trigger.AFTER: "The run is a step of a workflow run that was due",
+        Trigger.MANUAL: "The run was started manually",
+        Trigger.RETRY: "A retry was due",
+        Trigger.ELSEWHERE: "The job ran outside the cluster",
+        Trigger.TRIAL: "A test run was started",
+    }
+)
+
+
+def _due(run: Run, spec: JobSpec | None) -> Step:
+    because = (
+        f"The run repeats run {run.rerun_of}, which was due" if run.rerun_of else _DUE[run.trigger]
+    )
+    if run.trigger is Trigger.EVERY_NODE and run.by:
+        is_boot = spec is not None and spec.target.on_boot and not spec.target.on_join
+        came = " booted" if is_boot else " joined the cluster"
+        because = f"{_node(run.by)}{came}"
+    text = f"{because} at {when(run.nominal_time)}"
+    if spec is not None and spec.timezone != "UTC":
+        local = run.nominal_time.astimezone(zone_info(spec.timezone))
+        text += f" ({local:%Y-%m-%d %H:%M:%S} in {spec.timezone})"
+    if run.target:
+        text += f", for {run.target}"
+    if run.shard_count > 1:
+        text += f" (shard {run.shard_index + 1} of {run.shard_count})"
+    rules = {
+        Trigger.CATCH_UP: "misfire",
+        Trigger.EVERY_NODE: "target.every_node",
+        Trigger.AFTER: "after",
+    }
+    rule = rules.get(run.trigger, "schedule" if run.trigger is Trigger.SCHEDULE else None)
+    return Step(at=run.nominal_time, text=f"{text}.", rule=rule)
+
+
+def _decision(run: Run, spec: JobSpec | None) -> Step:
+    node = _node(run.decided_by)
+    term = run.decided_term or None
+    if run.trigger in (Trigger.MANUAL, Trigger.BACKFILL, Trigger.TRIAL):
+        return Step(at=run.decided_at, text=f"{actor(run.by or run.decided_by)} requested the run.")
+    if run.trigger is Trigger.ELSEWHERE and run.state is RunState.TIMED_OUT:
+        return Step(at=run.nominal_time, text=f"{actor(run.by)} reported the start.")
+    if run.trigger is Trigger.ELSEWHERE:
+        return Step(at=run.decided_at, text=f"{actor(run.by)} reported the result.")
+    if run.trigger is Trigger.AFTER:
+        upstream = f"run {run.upstream}" if run.upstream else "a run of another job"
+        text = f"The run was triggered when {upstream} finished."
+        return Step(at=run.decided_at, text=text, rule="after")
+    at_once = run.finished_at == run.decided_at and run.claimed_at is None and not run.attempts
+    if at_once and run.reason is not None and run.kill is None:
+        text = _capital(f"{actor(run.decided_by)} recorded the run as {_said(run.state)}")
+        return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
+    late = (run.decided_at - run.nominal_time).total_seconds()
+    text = f"{actor(run.decided_by)} decided to start the run"
+    if run.trigger is Trigger.CATCH_UP:
+        policy = f"the misfire policy is {spec.misfire.policy}" if spec else "of the misfire policy"
+        text += f" {span(late)} late, because {policy}"
+    return Step(at=run.decided_at, text=f"{_capital(text)}.", node=node, term=term)
+
+
+def _attempt(attempt: Attempt, spec: JobSpec | None) -> Iterator[Step]:
+    number = f"Attempt {attempt.number}"
+    if attempt.claimed_at is not None:
+        text = f"{number}: {attempt.node} accepted the run."
+        yield Step(at=attempt.claimed_at, text=text, node=attempt.node)
+    ended = _ending(attempt.state, attempt.exit_code, attempt.signal)
+    why = f": {REASONS[attempt.reason](spec)}" if attempt.reason else ""
+    rule = "delivery" if attempt.state is RunState.LOST else "retries"
+    yield Step(
+        at=attempt.finished_at,
+        text=f"{number} on {attempt.node or 'no node'} {ended}{why}. Another attempt was scheduled.",
+        node=attempt.node or None,
+        rule=rule,
+    )
+
+
+def _standing(run: Run, spec: JobSpec | None) -> Iterator[Step]:
+    attempt = f"attempt {run.attempt} " if run.attempts else ""
+    if run.assigned_at is not None and run.node is not None:
+        yield Step(
+            at=run.assigned_at,
+            text=f"{_capital(actor(run.assigned_by))} assigned {attempt or 'the run '}to {run.node}.",
+            node=_node(run.assigned_by),
+            term=run.assigned_term or None,
+            rule=f"target.strategy {spec.target.strategy}" if spec else "target",
+        )
+    if run.claimed_at is not None:
+        text = f"{run.node} accepted the run, and the cluster confirmed the assignment."
+        yield Step(at=run.claimed_at, text=text, node=run.node)
+    if run.started_at is not None:
+        where = run.node or "a host outside the cluster"
+        text = f"The script started on {where}"
+        late = (run.started_at - run.due_at).total_seconds()
+        text += f", {span(late)} after it was due" if late >= 1 else ""
+        yield Step(at=run.started_at, text=f"{text}.", node=run.node)
+    if run.reconnected is not None:
+        text = f"{run.node} was unreachable, so the run was marked as lost."
+        yield Step(at=run.reconnected.lost_at, text=text, rule="node silence")
+        text = (
+            f"{run.node} reconnected and reported the run's status, so the run is no longer lost."
+        )
+        yield Step(at=run.reconnected.at, text=text, node=run.node)
+    if run.kill is not None:
+        yield Step(
+            at=run.kill.requested_at,
+            text=f"{_capital(actor(run.kill.by))} requested to kill the run.",
+            rule=run.kill.reason,
+        )
+    yield _now_or_end(run, spec)
+
+
+def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
+    reason = f": {REASONS[run.reason](spec)}" if run.reason else ""
+    detail = f" ({run.detail})" if run.detail else ""
+    if run.state is RunState.RUNNING:
+        return Step(at=None, text=f"The run is in progress on {run.node}.", node=run.node)
+    if run.state is RunState.PENDING and run.node is not None:
+        text = f"The run is waiting for {run.node} to accept it, and starts no earlier than {when(run.due_at)}."
+        return Step(at=None, text=text, node=run.node)
+    if run.awaits_approval:
+        text = f"The run is waiting for {approver(run)} to approve it."
+        return Step(at=None, text=text, rule="approver")
+    if run.state is RunState.PENDING:
+        until = (
+            reason
+            or f" until it is due at {when(run.due_at)}, or until the runs ahead of it have finished"
+        )
+        return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
+    ended = _ending(run.state, run.exit_code, run.signal)
+    by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
+    by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
+    return Step(
+        at=run.finished_at,
+        text=f"The run {ended}{by}{reason}{detail}.",
+        node=_node(run.ended_by) or run.node,
+        term=run.ended_term or None,
+        rule=_rule(run.reason),
+    )
+
+
+def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
+    if signal is not None and state is RunState.FAILED:
+        return f"was terminated by signal {signal}"
+    if state is RunState.FAILED and exit_code is not None:
+        return f"failed with exit code {exit_code}"
+    return _ENDINGS[state]
+
+
+_ENDINGS = MappingProxyType(
+    {
+        RunState.PENDING: "is queued",
+        RunState.RUNNING: "is running",
+        RunState.SUCCEEDED: "succeeded with exit code 0",
+        RunState.FAILED: "failed",
+        RunState.TIMED_OUT: "timed out",
+        RunState.KILLED: "was killed",
+        RunState.SKIPPED: "was skipped",
+        RunState.MISSED: "was missed",
+        RunState.LOST: "was lost, and may or may not have finished",
+    }
+)
+
+
+def _said(state: RunState) -> str:
+    return str(state).replace("_", " ")
+
+
+def _capital(text: str) -> str:
+    return "T" + text[1:] if text.startswith("the ") else text
+
+
+def _node(by: str) -> str | None:
+    kind, _, name = by.partition(":")
+    return name if kind == "node" else None
+
+
+def _rule(reason: Reason | None) -> str | None:
+    return RULES.get(reason) if reason is not None else None
+
+
+def _misfire(spec: JobSpec | None) -> str:
+    if spec is None:
+        return "the misfire policy does not catch up on it"
+    misfire = spec.misfire
+    within = f"within {span(misfire.window_seconds)}"
+    if misfire.policy == "skip":
+        return "the misfire policy is skip, so missed runs are not caught up"
+    if misfire.policy == "run_once":
+        return (
+            f"the misfire policy is run_once, so only the newest missed run {within} is caught up"
+        )
+    most = f"the newest {misfire.max_runs} " if misfire.max_runs else ""
+    return f"the misfire policy is run_all, so only {most}missed runs {within} are caught up"
+
+
+Sentence = Callable[[JobSpec | None], str]
+
+
+def _plain(text: str) -> Sentence:
+    return lambda _spec: text
+
+
+REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
+    {
+        Reason.OVERLAP: _plain(
+            "the previous run was still active, and the concurrency policy is skip"
+        ),
+        Reason.CLUSTER_DELAY: _plain(
+            "the cluster was late with the previous run, and this one could not wait any longer"
+        ),
+        Reason.PAUSED: _plain("the job was paused"),
+        Reason.CLUSTER_PAUSED: _plain("the cluster was paused"),
+        Reason.CALENDAR: _plain("a calendar of the job does not allow this time"),
+        Reason.OUTSIDE_DATES: _plain("the time is outside the job's start and end dates"),
+        Reason.DST_GAP: _plain("a daylight saving change skipped this time"),
+        Reason.DST_REPEAT: _plain(
+            "a daylight saving change repeated this time, and only the first occurrence counts"
+        ),
+        Reason.QUEUE_FULL: _plain("the job already had the maximum number of queued runs"),
+        Reason.LOCK_HELD: _plain("the job could not get a lock that it needs"),
+        Reason.REPLACED: _plain(
+            "a newer run replaced it, because the concurrency policy is replace"
+        ),
+        Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
+        Reason.NO_QUORUM: lambda spec: (
+            f"the cluster had no quorum at the scheduled time; {_misfire(spec)}"
+        ),
+        Reason.NO_TARGET: _plain("no node of the cluster matches the job's target"),
+        Reason.NO_CAPACITY: _plain(
+            "every matching node was at its run limit, or low on memory, disk or processes"
+        ),
+        Reason.NODE_DOWN: _plain(
+            "no matching node was reachable, or the assigned node became unreachable"
+        ),
+        Reason.NODE_LEFT: _plain(
+            "its ephemeral worker left before it started; the runs on the other nodes decide the result"
+        ),
+        Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
+        Reason.START_FAILED: _plain("the script could not be started"),
+        Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
+        Reason.LIMIT_MEMORY: _plain("it exceeded its memory limit"),
+        Reason.LIMIT_PROCESSES: _plain("it exceeded its process limit"),
+        Reason.RUNNER_KILLED: _plain("the process that supervised the script was killed"),
+        Reason.LIMIT_LOG: _plain("it exceeded its log size limit"),
+        Reason.LIMIT_UNSUPPORTED: _plain(
+            "no matching node can use cgroups, which limits.cpu_percent requires"
+        ),
+        Reason.REQUESTED: _plain("a user asked to stop it"),
+        Reason.TIMEOUT: lambda spec: (
+            "it exceeded its timeout"
+            if spec is None or spec.timeout_seconds is None
+            else f"it exceeded its timeout of {span(spec.timeout_seconds)}"
+        ),
+        Reason.EXPIRED: _plain("it was not approved in time"),
+        Reason.REFUSED: _plain("its approval request was rejected"),
+        Reason.PERMISSION_REVOKED: _plain("its requester was no longer allowed to run the job"),
+        Reason.DELETED: _plain("the job was deleted"),
+        Reason.RESTORED: _plain(
+            "the cluster was restored from a backup, and a restore does not start runs from the past"
+        ),
+        Reason.CLOCK_SET_BACK: _plain(
+            "the clock was set back, and the next scheduled time was recalculated"
+        ),
+    }
+)
+
+RULES: MappingProxyType[Reason, str] = MappingProxyType(
+    {
+        Reason.OVERLAP: "overlap",
+        Reason.CLUSTER_DELAY: "cluster delay",
+        Reason.PAUSED: "paused",
+        Reason.CLUSTER_PAUSED: "cluster pause",
+        Reason.CALENDAR: "calendars",
+        Reason.OUTSIDE_DATES: "start_at and end_at",
+        Reason.DST_GAP: "dst",
+        Reason.DST_REPEAT: "dst",
+        Reason.QUEUE_FULL: "overlap",
+        Reason.LOCK_HELD: "locks",
+        Reason.REPLACED: "overlap",
+        Reason.LATE: "misfire",
+        Reason.NO_QUORUM: "misfire",
+        Reason.NO_TARGET: "target",
+        Reason.NO_CAPACITY: "max_runs of the nodes",
+        Reason.NODE_DOWN: "node silence",
+        Reason.NODE_LEFT: "ephemeral worker",
+        Reason.NODE_RESTARTED: "delivery",
+        Reason.DEPENDENCY_FAILED: "after",
+        Reason.LIMIT_MEMORY: "limits.memory_bytes",
+        Reason.LIMIT_PROCESSES: "limits.processes",
+        Reason.LIMIT_LOG: "limits.log_bytes",
+        Reason.LIMIT_UNSUPPORTED: "limits.cpu_percent",
+        Reason.TIMEOUT: "timeout_seconds",
+        Reason.EXPIRED: "approver",
+        Reason.REFUSED: "approver",
+        Reason.RESTORED: "restore",
+        Reason.CLOCK_SET_BACK: "clock",
+    }
+)
+
+
+def step_json(told: Step) -> dict[str, object]:
+    """Return a sentence as the API gives it."""
+    fields: dict[str, object] = msgspec.structs.asdict(told)
+    return fields | {"at": None if told.at is None else iso_utc(told.at)}

@@ -1,0 +1,163 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The table of triggers against gates: which rules can stop, delay or report which kind of run.
+
+The state machine, the planner and the notifier look a run's row up here instead of testing its trigger.
+docs/concurrency.md prints the table.
+"""
+
+from datetime import datetime
+from enum import StrEnum
+from types import MappingProxyType
+from typing import Final, Literal, NamedTuple
+
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.record import Run
+
+QUEUE_MAX: Final = 10_000
+"""How many active runs a job can have before requests and upstream jobs get no more."""
+
+
+class Source(StrEnum):
+    """What caused a run. More specific than `Trigger`, which scripts and the API see."""
+
+    SCHEDULE = "schedule"
+    CATCH_UP = "catch_up"
+    EVERY_NODE = "every_node"
+    """A scheduled run of an every-node job, or a run for a node that joined or booted."""
+    MANUAL = "manual"
+    DELAYED = "delayed"
+    WEBHOOK = "webhook"
+    PAUSABLE_WEBHOOK = "pausable_webhook"
+    DEPENDENCY = "dependency"
+    BACKFILL = "backfill"
+    BACKFILL_STEP = "backfill_step"
+    RERUN = "rerun"
+    """A rerun or a resume."""
+
+
+class Gates(NamedTuple):
+    """One row of the table. The defaults are those of a manual run."""
+
+    job_pause: Literal["stops", "if_later", "ignored"] = "ignored"
+    """`if_later`: when the run's time comes, if the job was paused after the request."""
+    cluster_pause: Literal["stops", "when_due", "ignored"] = "ignored"
+    calendar: Literal["scheduled_time", "start_time", "ignored"] = "ignored"
+    """The instant at which the job's calendars and its start and end dates must allow the run."""
+    overlap: Literal["policy", "queue_with_inputs", "queue", "always_queue", "own_limit"] = (
+        "queue_with_inputs"
+    )
+    """`queue` waits where the policy would skip; `always_queue` also never replaces or is replaced."""
+    locks: Literal["one_waits", "wait"] = "wait"
+    approval: Literal["required", "optional", "refused", "ignored"] = "required"
+    """`optional` depends on the workflow run; see `croncord.state.approval_rules`."""
+    deadline: bool = True
+    skip_alert: Literal["each", "step", "persistent"] = "each"
+    """Which skipped runs are reported; see `croncord.domain.notifications.alert_rules`."""
+
+
+_SCHEDULED: Final = Gates(
+    job_pause="stops",
+    cluster_pause="stops",
+    calendar="scheduled_time",
+    overlap="policy",
+    locks="one_waits",
+    approval="ignored",
+    skip_alert="persistent",
+)
+GATES: Final = MappingProxyType(
+    {
+        Source.SCHEDULE: _SCHEDULED,
+        Source.CATCH_UP: _SCHEDULED,
+        Source.EVERY_NODE: _SCHEDULED,
+        Source.MANUAL: Gates(),
+        Source.DELAYED: Gates(job_pause="if_later", cluster_pause="when_due", overlap="queue"),
+        Source.WEBHOOK: Gates(),
+        Source.PAUSABLE_WEBHOOK: Gates(
+            job_pause="stops", cluster_pause="stops", calendar="start_time"
+        ),
+        Source.DEPENDENCY: Gates(
+            job_pause="stops",
+            cluster_pause="stops",
+            calendar="start_time",
+            overlap="queue",
+            approval="optional",
+            skip_alert="step",
+        ),
+        Source.BACKFILL: Gates(overlap="own_limit", approval="refused", deadline=False),
+        Source.BACKFILL_STEP: Gates(
+            job_pause="stops",
+            overlap="always_queue",
+            approval="optional",
+            deadline=False,
+            skip_alert="step",
+        ),
+        Source.RERUN: Gates(overlap="always_queue", deadline=False),
+    }
+)
+_OF_TRIGGER: Final = MappingProxyType(
+    {
+        Trigger.SCHEDULE: Source.SCHEDULE,
+        Trigger.RETRY: Source.SCHEDULE,
+        Trigger.ELSEWHERE: Source.SCHEDULE,
+        Trigger.CATCH_UP: Source.CATCH_UP,
+        Trigger.EVERY_NODE: Source.EVERY_NODE,
+        Trigger.BACKFILL: Source.BACKFILL,
+        Trigger.TRIAL: Source.MANUAL,
+    }
+)
+
+
+def source_of(run: Run) -> Source:
+    """Return the run's row of the table, also for run records of earlier releases."""
+    if run.trigger is Trigger.AFTER:
+        return Source.BACKFILL_STEP if run.inherited.is_backfill else Source.DEPENDENCY
+    if run.trigger is not Trigger.MANUAL:
+        return _OF_TRIGGER[run.trigger]
+    if run.rerun_of or run.upstream:
+        return Source.RERUN
+    if run.is_later or run.nominal_time > run.decided_at:
+        return Source.DELAYED
+    if run.respects_pauses:
+        return Source.PAUSABLE_WEBHOOK
+    return Source.WEBHOOK if run.by.startswith("address:") else Source.MANUAL
+
+
+def gates_of(run: Run) -> Gates:
+    """Return the rules for a run."""
+    return GATES[source_of(run)]
+
+
+def stopping_pause(gates: Gates, job: Job, *, is_cluster_paused: bool) -> Reason | None:
+    """Return the pause that stops a run with these rules, at any time before it starts."""
+    if job.spec.paused and gates.job_pause == "stops":
+        return Reason.PAUSED
+    if is_cluster_paused and gates.cluster_pause == "stops":
+        return Reason.CLUSTER_PAUSED
+    return None
+
+
+def pause_when_due(run: Run, job: Job, *, is_cluster_paused: bool) -> Reason | None:
+    """Return the pause that stops a delayed run when its time comes."""
+    gates = gates_of(run)
+    if is_cluster_paused and gates.cluster_pause == "when_due":
+        return Reason.CLUSTER_PAUSED
+    is_later = job.spec.paused and job.paused_at is not None and job.paused_at > run.decided_at
+    return Reason.PAUSED if is_later and gates.job_pause == "if_later" else None
+
+
+def outside_dates(job: Job, at: datetime) -> str:
+    """Say why the job's start or end date does not allow a run at that time; empty if they do."""
+    if job.spec.start_at is not None and at < job.spec.start_at:
+        return "the job's start date (start_at) has not come yet"
+    if job.spec.end_at is not None and at >= job.spec.end_at:
+        return "the job's end date (end_at) has passed"
+    return ""
+
+
+def queues(run: Run) -> bool:
+    """Whether the run waits for the job's active run even though the policy is `skip`."""
+    overlap = gates_of(run).overlap
+    if overlap == "queue_with_inputs":
+        return bool(run.environment or run.secrets or run.given or run.approval)
+    return overlap != "policy" or run.waits_deferred

@@ -1,0 +1,368 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The outcome of a run, of a job's runs on all nodes, and of a workflow run. Pure.
+
+Success means that everything that had to run did run and succeeded. Run ids sort by nominal time and
+then by a digest, so they say nothing about the order of events. `croncord.domain.jobs.result` applies the
+same rules to a job.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from datetime import datetime
+from graphlib import TopologicalSorter
+from itertools import accumulate
+from typing import Final, Literal, NamedTuple, Protocol, TypeVar
+
+from croncord.domain.model import Job, join_names
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+
+Result = Literal["success", "failure", "skipped"]
+WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
+StepResult = Literal["open", "success", "failure", "skipped", "not_needed", "not_run"]
+"""`not_needed`: its condition was not met. `not_run`: it had to run and has no run."""
+
+FAILED_STATES: Final = (
+    RunState.FAILED,
+    RunState.TIMED_OUT,
+    RunState.LOST,
+    RunState.KILLED,
+    RunState.MISSED,
+)
+_WORST_FIRST: Final = (
+    RunState.RUNNING,
+    RunState.PENDING,
+    *FAILED_STATES,
+    RunState.SKIPPED,
+    RunState.SUCCEEDED,
+)
+_RANK: Final = {state: rank for rank, state in enumerate(_WORST_FIRST)}
+
+T = TypeVar("T")
+
+
+def result_of(run: Run) -> Result:
+    """Return how a finished run counts for the jobs that depend on it."""
+    if run.state in FAILED_STATES or run.reason is Reason.DEPENDENCY_FAILED:
+        return "failure"
+    return "success" if run.state is RunState.SUCCEEDED else "skipped"
+
+
+def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
+    """Return a sort key for the order in which runs were created."""
+    return run.decided_at, run.is_open, bool(run.rerun_of), run.fence
+
+
+def current_runs(runs: Iterable[Run]) -> list[Run]:
+    """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first.
+
+    An active run always counts: it can still do its work with the inputs from before the rerun.
+    """
+    ordered = _by_generation(runs)
+    outdated = outdated_runs(ordered)
+    current = {run.id for run in _newest([run for run in ordered if run.id not in outdated])}
+    return [run for run in ordered if run.is_open or run.id in current]
+
+
+def outdated_runs(runs: Iterable[Run]) -> set[str]:
+    """Return the ids of the runs whose inputs come from a run that a rerun has superseded."""
+    ordered = _by_generation(runs)
+    newest = {run.id for run in _newest(ordered)}
+    return _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
+
+
+def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
+    """Return the ids of the runs that these runs led to, directly or through others."""
+    children: dict[str, set[str]] = {}
+    for run in runs:
+        for upstream in run.joined or (run.upstream,):
+            children.setdefault(upstream, set()).add(run.id)
+    found: set[str] = set()
+    todo = [*run_ids]
+    while todo:
+        fresh = children.get(todo.pop(), set()) - found
+        found |= fresh
+        todo += fresh
+    return found
+
+
+def _by_generation(runs: Iterable[Run]) -> list[Run]:
+    return sorted(runs, key=lambda run: (run.inherited.generation, event_order(run)))
+
+
+def _newest(ordered: Sequence[Run]) -> list[Run]:
+    known = {run.id for run in ordered}
+
+    def slot_of(run: Run) -> str:
+        # Steps from below feature level 4 have no lane; their upstream run tells their paths apart.
+        has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
+        return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
+
+    return newest_in_slots(ordered, slot_of)
+
+
+def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
+    """Return the last item of each slot, in the given order.
+
+    A slot also stands for the more specific ones, `a` for `a/n1` and `a/n2`: a step that is skipped
+    has one run record, and its rerun has one per node.
+    """
+    later: set[str] = set()
+    above_later: set[str] = set()
+    kept: list[T] = []
+    for item in reversed(ordered):
+        slot = slot_of(item)
+        above = list(accumulate(slot.split("/")[:-1], "{}/{}".format))
+        if slot not in later and slot not in above_later and later.isdisjoint(above):
+            kept.append(item)
+        later.add(slot)
+        above_later.update(above)
+    return kept[::-1]
+
+
+def slots_overlap(first: str, second: str) -> bool:
+    """Whether two slots are the same, or one stands for the other."""
+    return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
+
+
+class NodeRun(Protocol):
+    """A run, or the short form in which a job's result stores it."""
+
+    @property
+    def state(self) -> RunState:
+        """See `Run`."""
+
+    @property
+    def target(self) -> str:
+        """See `Run`."""
+
+    @property
+    def shard_count(self) -> int:
+        """See `Run`."""
+
+    @property
+    def node_left(self) -> bool:
+        """See `Run`."""
+
+
+R = TypeVar("R", bound=NodeRun)
+
+
+def counted_runs(runs: Collection[R]) -> list[R]:
+    """Return the runs without those whose ephemeral worker left, unless there are no others."""
+    return [run for run in runs if not run.node_left] or [*runs]
+
+
+def worst_state(states: Iterable[RunState]) -> RunState:
+    """Return the state that stands for several runs: an active one, else the worst."""
+    return min(states, key=_RANK.__getitem__)
+
+
+def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
+    """Describe one run per node, as in "failed on 1 of 4 nodes"; `nodes` if some runs are not given."""
+    state, total = worst_state(states), max(len(states), nodes)
+    word = state.replace("_", " ")
+    count = sum(it is state for it in states)
+    return word if total == 1 else f"{word} on {count} of {total} nodes"
+
+
+def describe_runs(runs: Collection[NodeRun]) -> str:
+    """Describe one or more runs of a job by the worst of them."""
+    counted = counted_runs(runs)
+    states = [run.state for run in counted]
+    if len({run.target for run in counted}) == len(states):
+        left = len(runs) - len(counted)
+        return describe_states(states, max(run.shard_count for run in runs) - left)
+    state = worst_state(states)
+    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
+
+
+class GroupOutcome(NamedTuple):
+    """The outcome of a job's runs in one workflow run, such as those on all nodes for one due time."""
+
+    run: Run
+    """The run that decides it: an active one, else the worst."""
+    runs: tuple[Run, ...]
+    """The current runs, oldest first."""
+
+    @property
+    def state(self) -> RunState:
+        """An active state, else the worst."""
+        return self.run.state
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a run is queued or running."""
+        return self.run.is_open
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether all runs succeeded, and no node's record is missing: it may have been the failure."""
+        return self.state is RunState.SUCCEEDED and all(
+            run.shard_count <= len(self.runs) for run in self.runs
+        )
+
+    @property
+    def status(self) -> str:
+        """The state to report: `incomplete` instead of a success while a node has no run record."""
+        lacks_records = self.state is RunState.SUCCEEDED and not self.succeeded
+        return "incomplete" if lacks_records else self.state
+
+    @property
+    def text(self) -> str:
+        """For example "failed on 1 of 4 nodes"; only the state for a single run."""
+        return describe_runs(self.runs)
+
+
+def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
+    """Return the outcome of one or more runs of one job."""
+    return _group(current_runs(runs))
+
+
+def _group(current: Sequence[Run]) -> GroupOutcome:
+    return GroupOutcome(min(reversed(counted_runs(current)), key=_severity), tuple(current))
+
+
+def _severity(run: Run) -> tuple[int, bool]:
+    return _RANK[run.state], result_of(run) != "failure"
+
+
+class StepOutcome(NamedTuple):
+    """One job's part in a workflow run."""
+
+    job_id: str
+    job: str
+    result: StepResult
+    group: GroupOutcome | None
+    """None without a current run."""
+    text: str
+    """What it waits for, or why it did not start."""
+
+
+class WorkflowOutcome(NamedTuple):
+    """The outcome of a workflow run."""
+
+    steps: tuple[StepOutcome, ...]
+    """Each after the steps that it depends on."""
+
+    @property
+    def state(self) -> WorkflowState:
+        """`incomplete` when nothing failed, but a step that had to run was skipped or never started."""
+        results = {step.result for step in self.steps}
+        if "open" in results:
+            return "running"
+        if "failure" in results:
+            return "failed"
+        return "incomplete" if results & {"skipped", "not_run"} else "succeeded"
+
+    @property
+    def text(self) -> str:
+        """For example "2 of 5 steps succeeded". Names no job."""
+        needed = [step for step in self.steps if step.result != "not_needed"]
+        done = sum(step.result == "success" for step in needed)
+        text = f"{done} of {len(needed)} step{'' if len(needed) == 1 else 's'} succeeded"
+        spare = len(self.steps) - len(needed)
+        return f"{text}, {spare} not needed" if spare else text
+
+    def text_for(self, visible: Iterable[StepOutcome]) -> str:
+        """Return the text for a user who may see only these steps."""
+        shown = WorkflowOutcome(tuple(visible))
+        is_misleading = shown.state != self.state
+        return shown.text + ("; you cannot access the other steps" if is_misleading else "")
+
+
+def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> WorkflowOutcome:
+    """Return the outcome of a workflow run from its runs and, by id, the jobs that can be its steps."""
+    by_job: dict[str, list[Run]] = {}
+    for run in current_runs(runs):
+        by_job.setdefault(run.job_id, []).append(run)
+    ids = {job.name: job.id for job in jobs.values()}
+    graph = {
+        job.id: [ids[entry.job] for entry in job.spec.after if entry.job in ids]
+        for job in jobs.values()
+    }
+    steps: list[StepOutcome] = []
+    by_name: dict[str, StepOutcome] = {}
+    for job_id in TopologicalSorter({**dict.fromkeys(by_job, ()), **graph}).static_order():
+        job = jobs.get(job_id)
+        if job_id in by_job:
+            step = _step_with_runs(job, _group(by_job[job_id]), by_name)
+        else:
+            step = _step_without_run(jobs[job_id], by_name)
+        steps.append(step)
+        if job is not None:
+            by_name[job.name] = step
+    return WorkflowOutcome(tuple(steps))
+
+
+def _step_with_runs(
+    job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
+) -> StepOutcome:
+    run = group.run
+    result: StepResult = "open" if group.is_open else result_of(run)
+    if result == "success" and not group.succeeded:
+        return StepOutcome(run.job_id, run.job, "not_run", group, "some nodes have no run record")
+    text = ""
+    if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
+        text = _unmet(job, earlier)
+    return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
+
+
+def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
+    def step(result: StepResult, text: str) -> StepOutcome:
+        return StepOutcome(job.id, job.name, result, None, text)
+
+    wanted = conditions(job)
+    results = {name: earlier[name].result for name in wanted if name in earlier}
+    active = [name for name, result in results.items() if result == "open"]
+    unmet = _unmet(job, earlier)
+    if job.spec.after_mode == "all":
+        if unmet or "not_needed" in results.values():
+            has_failed = "failure" in results.values()
+            text = unmet or _did_not_run(results, "not_needed")
+            return step("not_run" if has_failed else "not_needed", text)
+        if absent := [name for name in wanted if results.get(name, "not_run") in _ABSENT]:
+            return step("not_run", f"{join_names(absent)} did not run")
+    if active:
+        return step("open", f"waiting for {join_names(active)}")
+    if any(meets_condition(wanted[name], result) for name, result in results.items()):
+        return step("not_run", "no run record")
+    if text := _did_not_run(results, *_ABSENT):
+        # A failure handler is not missing: the step that it guards did not fail.
+        is_handler = all(wanted[name] == {"failure"} for name in results)
+        return step("not_needed" if is_handler else "not_run", text)
+    return step("not_needed", unmet or _did_not_run(results, "not_needed"))
+
+
+_ABSENT: Final = ("skipped", "not_run")
+
+
+def meets_condition(wanted: Collection[str], result: StepResult) -> bool:
+    """Whether an upstream job's result is one of those that start a job; see `conditions`."""
+    return result in ("success", "failure") and ("always" in wanted or result in wanted)
+
+
+def conditions(job: Job) -> dict[str, set[str]]:
+    """Return, for each upstream job by name, the results that start this job."""
+    found: dict[str, set[str]] = {}
+    for entry in job.spec.after:
+        found.setdefault(entry.job, set()).add(entry.on)
+    return found
+
+
+def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
+    """Name the upstream jobs whose result does not start this job; empty if there are none."""
+    ended = {
+        name: earlier[name].result
+        for name, on in conditions(job).items()
+        if name in earlier
+        and earlier[name].result in ("success", "failure")
+        and not meets_condition(on, earlier[name].result)
+    }
+    if failed := [name for name, result in ended.items() if result == "failure"]:
+        return f"cannot start: {join_names(failed)} did not succeed"
+    return f"runs only if {join_names(ended)} fails" if ended else ""
+
+
+def _did_not_run(results: Mapping[str, StepResult], *kinds: str) -> str:
+    names = [name for name, result in results.items() if result in kinds]
+    return f"{join_names(names)} did not run" if names else ""

@@ -1,0 +1,42 @@
+"""The summary of a run that a job's history strip needs."""
+
+from datetime import datetime
+from typing import TypedDict
+
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.outcome import event_order
+from croncord.domain.runs.record import Run, milliseconds
+
+
+class RunSummary(TypedDict):
+    """Read only: many pages show the same one."""
+
+    id: str
+    state: str
+    nominal_time: str
+    duration_ms: int | None
+    shard_count: int
+    node_left: bool
+    slot: str
+    order: tuple[datetime, bool, bool, int]
+
+
+def summary_of(run: Run) -> RunSummary:
+    """Return the run in short."""
+    return {
+        "id": run.id,
+        "state": str(run.state),
+        "nominal_time": iso_utc(run.nominal_time),
+        "duration_ms": ms_between(run.started_at, run.finished_at),
+        "shard_count": run.shard_count,
+        "node_left": run.node_left,
+        "slot": run.slot,
+        "order": event_order(run),
+    }
+
+
+def ms_between(earlier: datetime | None, later: datetime | None) -> int | None:
+    """Return the milliseconds from one instant to the other, None unless both are known."""
+    if earlier is None or later is None:
+        return None
+    return milliseconds(later) - milliseconds(earlier)
