@@ -6,7 +6,7 @@ versions: `0.2.0.dev262+ga8960ffd.c1f0e2d3c` with changes of one's own, `0.2.0.d
 without git. A version without `.dev0` is that of a release, and stays as it is.
 
 Where there is a C compiler, the process that watches over most scripts is built too, see `PROGRAM` in
-`croncord/node/launcher.py`. It is named after the kind of machine it is for; on any other, or without it, Python
+`croncord/node/process/launcher.py`. It is named after the kind of machine it is for; on any other, or without it, Python
 does the same. So one wheel fits all machines. `CRONCORD_COMPILED=0` in the environment leaves it out.
 """
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
-from croncord.node.runner import ProcessRunner
+from croncord.node.process.runner import ProcessRunner
 from croncord.protocol.ports import LaunchRequest, LogKey
 
 LINE = "2026-05-01 03:00:00 INFO worker 17: copied object number 104729 of the nightly set"

@@ -33,7 +33,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from croncord.node.cgroup_root import remove_home
+from croncord.node.process.cgroup_root import remove_home
 
 TOKEN = "benchmark-token-0123456789"  # noqa: S105  of a cluster that lives for a minute
 TICK_SECONDS = 1 / os.sysconf("SC_CLK_TCK")

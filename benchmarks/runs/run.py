@@ -26,8 +26,8 @@ from typing import NamedTuple
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import LogInfo, run_id
 from croncord.logs.log_store import LogStore
-from croncord.node import launcher
-from croncord.node.runner import ProcessRunner
+from croncord.node.process import launcher
+from croncord.node.process.runner import ProcessRunner
 from croncord.protocol.ports import LaunchRequest, LogKey
 
 SCRIPT = b"true\n"

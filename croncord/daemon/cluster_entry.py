@@ -18,8 +18,8 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, Unreachable
 from croncord.net.addresses import is_loopback, split_address
-from croncord.node.instance import instance_id
-from croncord.node.peers import HttpPeers, RefusedCall
+from croncord.node.host.instance import instance_id
+from croncord.node.peers.client import HttpPeers, RefusedCall
 from croncord.node.vault import SecretVault
 from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica

@@ -28,7 +28,7 @@ from croncord.net.addresses import (
     is_wildcard,
     split_address,
 )
-from croncord.node.listeners import own_addresses
+from croncord.node.host.listeners import own_addresses
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"
 """An address for documentation (RFC 5737). It only selects a route; nothing is sent to it."""

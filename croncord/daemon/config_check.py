@@ -18,7 +18,7 @@ from croncord.daemon.ownership import acting_as, check_access, other_service_use
 from croncord.daemon.renewal import node_tls
 from croncord.errors import ConfigError, CronCordError
 from croncord.net.addresses import split_address
-from croncord.node.listeners import is_held_through
+from croncord.node.host.listeners import is_held_through
 from croncord.node.vault import SecretVault
 from croncord.oidc.provider import OidcProvider
 from croncord.text.os_errors import cannot_listen

@@ -53,25 +53,25 @@ from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
 from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import FileJournal
-from croncord.node.cgroup_root import find_home, label_of
-from croncord.node.clock_watch import ClockWatch
-from croncord.node.disk_check import DiskCheck
-from croncord.node.freezer import Freezer
-from croncord.node.instance import instance_id
-from croncord.node.kill import boot_id
-from croncord.node.member_identity import MemberIdentity
-from croncord.node.node_reports import NodeReports
-from croncord.node.order_secrets import OrderSecrets
-from croncord.node.own_process import OwnProcess
-from croncord.node.peer_check import PeerCheck
-from croncord.node.peers import HttpPeers
-from croncord.node.reporter import Reporter
-from croncord.node.runner import ProcessRunner
-from croncord.node.script_check import SyntaxChecker
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import FileJournal
+from croncord.node.host.daemon_process import OwnProcess
+from croncord.node.host.disk_check import DiskCheck
+from croncord.node.host.freezer import Freezer
+from croncord.node.host.instance import instance_id
+from croncord.node.host.vitals import VitalsProbe
+from croncord.node.peers.client import HttpPeers
+from croncord.node.peers.clock_watch import ClockWatch
+from croncord.node.peers.leader_check import PeerCheck
+from croncord.node.peers.member_identity import MemberIdentity
+from croncord.node.peers.node_reports import NodeReports
+from croncord.node.peers.reporter import Reporter
+from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.runner import ProcessRunner
+from croncord.node.process.syntax_check import SyntaxChecker
+from croncord.node.shim.kill import boot_id
 from croncord.node.vault import SecretVault
-from croncord.node.vitals import VitalsProbe
+from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.notify.parts import notify_parts
 from croncord.oidc.provider import OidcProvider
 from croncord.protocol.vitals import NodeReport, Vitals

@@ -20,7 +20,7 @@ from croncord.cli.connection import Connection
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
-from croncord.node.clearing import end_runs
+from croncord.node.process.cleanup import end_runs
 
 NODES_MAX = 7
 START_SECONDS = 60.0

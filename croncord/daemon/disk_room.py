@@ -16,7 +16,7 @@ from typing import Final
 
 from croncord.daemon.service_manager import ServiceManager
 from croncord.errors import StoreError
-from croncord.node.temp_dirs import usable_temp_dirs
+from croncord.node.process.temp_dirs import usable_temp_dirs
 from croncord.storage.disk_reserve import NODE_BYTES, Reserve, free_bytes
 from croncord.storage.lmdb_env import is_full, next_step
 from croncord.text.os_errors import os_error_text

@@ -21,7 +21,7 @@ from croncord.logs.scrub import Scrub
 from croncord.logs.survey import Survey
 from croncord.logs.taken_back import TakenBackRows
 from croncord.metrics import Family, Sample, counter, gauge
-from croncord.node.peers import HttpPeers
+from croncord.node.peers.client import HttpPeers
 from croncord.protocol.ports import Absence
 from croncord.state.port import Replica
 

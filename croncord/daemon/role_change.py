@@ -16,8 +16,8 @@ from croncord.clock import Clock
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.only_here import OnlyHere
 from croncord.errors import CronCordError
-from croncord.node.agent import Agent
-from croncord.node.vitals import VitalsProbe
+from croncord.node.agent.agent import Agent
+from croncord.node.host.vitals import VitalsProbe
 from croncord.service.membership import MembershipService
 from croncord.service.worker_keys import WorkerKeys
 from croncord.state.port import Replica

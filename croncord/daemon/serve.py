@@ -25,7 +25,7 @@ from croncord.daemon.service_manager import ServiceManager
 from croncord.domain.auth.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
-from croncord.node.own_process import raise_open_files
+from croncord.node.host.daemon_process import raise_open_files
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """With Python's 700 what a crowd of runs holds for some seconds is looked through again and again."""

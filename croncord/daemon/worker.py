@@ -31,16 +31,16 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import FileJournal
-from croncord.node.attachment import Attachment
-from croncord.node.cgroup_root import find_home, label_of
-from croncord.node.instance import instance_id
-from croncord.node.kill import boot_id
-from croncord.node.outputs_at_members import OutputsAtMembers
-from croncord.node.runner import ProcessRunner
-from croncord.node.vitals import VitalsProbe
-from croncord.node.worker_credentials import WorkerCredentials
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import FileJournal
+from croncord.node.host.instance import instance_id
+from croncord.node.host.vitals import VitalsProbe
+from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.runner import ProcessRunner
+from croncord.node.shim.kill import boot_id
+from croncord.node.worker.connection import Attachment
+from croncord.node.worker.credentials import WorkerCredentials
+from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed

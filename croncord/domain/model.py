@@ -389,7 +389,7 @@ class Node(Value, frozen=True, kw_only=True):
     join_token: Annotated[str, since(4)] = ""
     """Id of the join token that admitted it."""
     instance: Annotated[str, since(4)] = ""
-    """The process that may start its runs; see `croncord.node.instance`."""
+    """The process that may start its runs; see `croncord.node.host.instance`."""
     instance_at: Annotated[Instant | None, since(4)] = None
     joined_at: datetime
     changed_at: datetime

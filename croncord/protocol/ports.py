@@ -398,7 +398,7 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     survivors: tuple[int, ...] = ()
     messages: Messages = Messages()
     unmasked_outputs: Mapping[str, str] = {}
-    """Plain text that must be encrypted before it leaves the node: `croncord.node.sealed_outputs`."""
+    """Plain text that must be encrypted before it leaves the node: `croncord.node.agent.encrypted_outputs`."""
     detail: str = ""
     log: LogInfo = LogInfo()
     """Its output as it was sealed; empty when the store refused it."""

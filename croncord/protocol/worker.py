@@ -131,7 +131,7 @@ class Attach(Question, frozen=True, kw_only=True):
     wants_orders: bool = True
     """False of a connection for outputs only."""
     instance: str = ""
-    """See `croncord.node.instance`. Releases before 0.4 send neither this nor the fields below."""
+    """See `croncord.node.host.instance`. Releases before 0.4 send neither this nor the fields below."""
     session_key: bytes = b""
     """The key for the secrets in its orders and results, masked with `salt` as the label."""
     salt: str = ""

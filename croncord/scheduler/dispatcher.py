@@ -16,7 +16,7 @@ import msgspec
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.feature_level import needed_level
 from croncord.errors import CronCordError, NoLeader
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.early_claims import early_claims
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import assign_along, plan

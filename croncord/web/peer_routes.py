@@ -1,4 +1,4 @@
-"""What other nodes may ask of this one, under `/internal/v1`. The caller is `croncord.node.peers`.
+"""What other nodes may ask of this one, under `/internal/v1`. The caller is `croncord.node.peers.client`.
 
 Every call is signed with the cluster secret; without one, all are refused. Answers are msgpack.
 A worker's own key opens only the worker endpoint.

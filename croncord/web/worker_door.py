@@ -1,6 +1,6 @@
 """The member's end of a worker's connection; see `croncord.protocol.worker`.
 
-The worker's end is `croncord.node.member_link`.
+The worker's end is `croncord.node.worker.member_link`.
 """
 
 import asyncio

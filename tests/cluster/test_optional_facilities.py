@@ -9,7 +9,7 @@ import pytest
 from fleet import Fleet, wait_for
 from restricted_machine import restricted
 
-from croncord.node.launcher import PROGRAM
+from croncord.node.process.launcher import PROGRAM
 
 pytestmark = pytest.mark.cluster
 

@@ -16,8 +16,8 @@ from cluster_machine import SimulatedRunner
 from croncord.domain.jobs.scheduled_times import ticks_after, undecided_ticks
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError
-from croncord.node import agent, result_queue, starter
-from croncord.node.agent_journal import Note
+from croncord.node.agent import agent, result_queue, starter
+from croncord.node.agent.journal import Note
 from croncord.raft import applier
 from croncord.scheduler import deferral, pending_runs, ticks
 from croncord.state import apply, jobs_apply, runs_apply

@@ -3,7 +3,7 @@
 from cluster_bugs import Patch, bug
 
 from croncord.clock import cluster
-from croncord.node import starter
+from croncord.node.agent import starter
 from croncord.scheduler import planner
 
 

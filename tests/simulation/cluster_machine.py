@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 
 from croncord.domain.runs.record import LogInfo, Messages
 from croncord.errors import Conflict, NotFound, StoreError
-from croncord.node.agent_journal import Note
+from croncord.node.agent.journal import Note
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd
 
 UNFLUSHED_SECONDS = 5.0

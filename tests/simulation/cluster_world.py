@@ -33,10 +33,10 @@ from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
 from croncord.logs.job_limits import Keep
 from croncord.logs.ledger_fill import LedgerFiller
 from croncord.logs.retention import oldest_kept
-from croncord.node.agent import Agent
-from croncord.node.clock_watch import ClockWatch
-from croncord.node.node_reports import NodeReports
-from croncord.node.reporter import Reporter
+from croncord.node.agent.agent import Agent
+from croncord.node.peers.clock_watch import ClockWatch
+from croncord.node.peers.node_reports import NodeReports
+from croncord.node.peers.reporter import Reporter
 from croncord.protocol.vitals import Vitals
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper

@@ -21,7 +21,7 @@ from typing import Self
 import psutil
 from releases import Release
 
-from croncord.node.cgroup_root import remove_home
+from croncord.node.process.cgroup_root import remove_home
 
 TOKEN = "fleet-token-0123456789"
 HANG_SECONDS = 120

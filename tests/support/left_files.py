@@ -4,9 +4,9 @@ import json
 import tempfile
 from pathlib import Path
 
-from croncord.node import rundir
-from croncord.node.kill import boot_id
-from croncord.node.left_files import keep_files
+from croncord.node.process.artifacts import keep_files
+from croncord.node.shim import rundir
+from croncord.node.shim.kill import boot_id
 
 MEGABYTE = 1024 * 1024
 

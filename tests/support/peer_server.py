@@ -11,7 +11,7 @@ from croncord.errors import CronCordError, NoLeader
 from croncord.logs.log_store import LogStore
 from croncord.logs.replication import Replicator
 from croncord.net.peer_auth import PeerVerifier
-from croncord.node.peers import HttpPeers
+from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import peer_routes
 from croncord.web.tls_listener import TlsDoor

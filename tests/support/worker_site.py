@@ -12,15 +12,15 @@ from croncord.clock import SystemClock
 from croncord.domain.model import JobSpec, Node
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import VolatileJournal
-from croncord.node.attachment import Attachment
-from croncord.node.member_link import Route, connect
-from croncord.node.order_secrets import OrderSecrets
-from croncord.node.outputs_at_members import OutputsAtMembers
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import VolatileJournal
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.node.vault import SecretVault
-from croncord.node.worker_credentials import WorkerCredentials
+from croncord.node.worker.connection import Attachment
+from croncord.node.worker.credentials import WorkerCredentials
+from croncord.node.worker.member_link import Route, connect
+from croncord.node.worker.remote_logs import OutputsAtMembers
+from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose

@@ -2,7 +2,7 @@
 
     zygote CODE PYTHON SOCKET       see `struct surroundings`
 
-    to the zygote    a request: fields that a zero byte ends, see `croncord/node/launcher.py`
+    to the zygote    a request: fields that a zero byte ends, see `croncord/node/process/launcher.py`
     from the zygote  JSON {"event": "ready" | "failed" | "gone" | "declined", "wish", "detail", "meta"}
 
 `declined` says that nothing was forked, because the shim cannot be born in its control group: then

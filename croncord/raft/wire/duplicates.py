@@ -1,6 +1,6 @@
 """Admits one process per data directory, so that a copy of a member cannot vote or acknowledge.
 
-Copies share the disk id and differ in the instance id (`croncord.node.instance`). Every node reports
+Copies share the disk id and differ in the instance id (`croncord.node.host.instance`). Every node reports
 to its peers which processes it is connected to. A process gets no connection while another instance
 of its disk is connected here or to a peer. The guard only decides; the transport sends and closes.
 """

@@ -13,7 +13,7 @@ from croncord.errors import CronCordError
 from croncord.importing.dkron_schedule import go_seconds
 from croncord.importing.found import Refused
 from croncord.importing.job_texts import kind_of, parse
-from croncord.node.script_check import SyntaxChecker
+from croncord.node.process.syntax_check import SyntaxChecker
 
 KEYS = ",".join(f'"key{n}": 1' for n in range(10_000))
 CASES = {

@@ -20,7 +20,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.logs.audit_log import AuditLog
 from croncord.logs.ledger import RunLedger
 from croncord.logs.log_store import LogStore
-from croncord.node.agent_journal import FileJournal, Note
+from croncord.node.agent.journal import FileJournal, Note
 from croncord.protocol.ports import RunFilter
 from croncord.raft.journal import LmdbJournal
 

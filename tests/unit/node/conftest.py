@@ -20,13 +20,13 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import NoLeader, OutcomeUnknown, StoreError
-from croncord.node import launcher
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import Note, VolatileJournal
-from croncord.node.cgroup_root import NO_GROUPS, CgroupRoot, find_home, label_of
-from croncord.node.kill import carries, process_table
-from croncord.node.runner import ProcessRunner
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import Note, VolatileJournal
+from croncord.node.process import launcher
+from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot, find_home, label_of
+from croncord.node.process.runner import ProcessRunner
 from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
+from croncord.node.shim.kill import carries, process_table
 from croncord.protocol.log_frames import GAP, SYSTEM, decode_frames
 from croncord.protocol.ports import LaunchRequest, LogChunk, LogKey, LogStatus, ProcessEnd
 from croncord.raft.solo import SoloReplica

@@ -4,7 +4,7 @@ import os
 
 from waiting import eventually
 
-from croncord.node import kill
+from croncord.node.shim import kill
 
 
 def test_other_users_are_hidden_here():

@@ -5,8 +5,8 @@ import pwd
 
 import pytest
 
-from croncord.node.order import find_account
-from croncord.node.rundir import StartRefused
+from croncord.node.process.launch_spec import find_account
+from croncord.node.shim.rundir import StartRefused
 
 
 def test_without_a_name_it_is_the_user_of_this_program():

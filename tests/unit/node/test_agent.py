@@ -9,13 +9,13 @@ from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, RunFiles
 from croncord.errors import Unreachable
-from croncord.node.inputs import FETCH_SECONDS
-from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
-from croncord.node.starter import (
+from croncord.node.agent.inputs import FETCH_SECONDS
+from croncord.node.agent.starter import (
     CROWD_HEAD_START_SECONDS,
     HEAD_START_SECONDS,
     head_start_seconds,
 )
+from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.protocol.ports import LogKey, UpstreamFiles
 from croncord.state.commands import (
     Claim,

@@ -9,7 +9,7 @@ from msgspec import structs
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Misfire
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.node.agent_journal import Note, VolatileJournal
+from croncord.node.agent.journal import Note, VolatileJournal
 from croncord.node.scripted import Play
 from croncord.protocol.ports import LogKey
 from croncord.state.commands import Claim, ClaimRuns, MarkNodes, PutNode

@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from croncord.errors import StoreError
-from croncord.node import agent_journal
-from croncord.node.agent_journal import FileJournal, Note
+from croncord.node.agent import journal as agent_journal
+from croncord.node.agent.journal import FileJournal, Note
 from croncord.protocol.ports import LogKey
 
 A, B, C = LogKey("ra", 1), LogKey("rb", 2), LogKey("rc", 1)

@@ -2,7 +2,7 @@
 
 from builders import Cluster
 
-from croncord.node.inputs import Inputs, attempt_environment
+from croncord.node.agent.inputs import Inputs, attempt_environment
 
 
 def test_inputs_override_the_variables_of_the_job():

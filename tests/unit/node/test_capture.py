@@ -8,8 +8,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from croncord.node.capture import Capture
-from croncord.node.tail import Tail
+from croncord.node.shim.log_capture import Capture
+from croncord.node.shim.tail import Tail
 from croncord.protocol.log_frames import (
     END,
     STDERR,

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from croncord.node.cgroup import MEMBERS, make_group
-from croncord.node.cgroup_fork import fork_into
+from croncord.node.shim.cgroup import MEMBERS, make_group
+from croncord.node.shim.cgroup_fork import fork_into
 
 
 def in_a_process_of_its_own(deed) -> str:

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from waiting import wait_until
 
-from croncord.node.cgroup import Cgroup
-from croncord.node.cgroup_root import find_home, label_of
+from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.shim.cgroup import Cgroup
 
 LIMITS = {"memory_bytes": 64 << 20, "processes": 9, "cpu_percent": 150}
 

@@ -9,8 +9,8 @@ from builders import node
 from croncord.clock import ManualClock
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import NotFound, Unreachable
-from croncord.node.clock_watch import ClockWatch
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.clock_watch import ClockWatch
+from croncord.node.peers.node_reports import NodeReports
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 

@@ -7,20 +7,21 @@ import time
 import pytest
 from waiting import HANG_SECONDS, eventually
 
-from croncord.node import crowd, order, rundir
+from croncord.node.process import burst, launch_spec
+from croncord.node.shim import rundir
 
 
 @pytest.fixture
 def straggler(monkeypatch):
     """The script `slow` is not written before this is set."""
-    place, goes_on = order._place_script, threading.Event()
+    place, goes_on = launch_spec._place_script, threading.Event()
 
     def hesitate(here, account, content):
         assert content != b"slow" or goes_on.wait(2 * HANG_SECONDS)
         place(here, account, content)
 
-    monkeypatch.setattr(order, "_place_script", hesitate)
-    monkeypatch.setattr(crowd, "PATIENCE_SECONDS", 600)
+    monkeypatch.setattr(launch_spec, "_place_script", hesitate)
+    monkeypatch.setattr(burst, "PATIENCE_SECONDS", 600)
     yield goes_on
     goes_on.set()
 
@@ -35,18 +36,18 @@ async def begin_slow(bench, instant):
 async def test_output_and_result_wait_for_the_last_start_and_are_whole(
     bench, straggler, monkeypatch
 ):
-    all_started, waiting = crowd.Crowd.all_started, []
+    all_started, waiting = burst.Crowd.all_started, []
 
     async def observed(self):
         waiting.append(self)
         await all_started(self)
         waiting.remove(self)
 
-    monkeypatch.setattr(crowd.Crowd, "all_started", observed)
+    monkeypatch.setattr(burst.Crowd, "all_started", observed)
     instant = time.monotonic()
     slow = await begin_slow(bench, instant)
     key = await bench.launch("echo quick; exit 3", not_before=instant + 0.001)
-    directory = str(bench.runs / order.directory_name(key))
+    directory = str(bench.runs / launch_spec.directory_name(key))
     await eventually(lambda: rundir.read_json(directory, rundir.RESULT), "the script to end")
     await eventually(lambda: waiting, "the runner to wait for the other start")
     assert key not in bench.logs.held
@@ -60,7 +61,7 @@ async def test_output_and_result_wait_for_the_last_start_and_are_whole(
 async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
     bench, straggler, monkeypatch, apart_seconds, patience_seconds
 ):
-    monkeypatch.setattr(crowd, "PATIENCE_SECONDS", patience_seconds)
+    monkeypatch.setattr(burst, "PATIENCE_SECONDS", patience_seconds)
     instant = time.monotonic()
     slow = await begin_slow(bench, instant - apart_seconds)
     async with asyncio.timeout(HANG_SECONDS):
@@ -72,7 +73,7 @@ async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
 
 async def test_one_that_is_ended_before_the_instant_waits_for_nobody():
     instant = time.monotonic() + 600
-    both = crowd.Crowd(0.0).joined_by(instant).joined_by(instant)
+    both = burst.Crowd(0.0).joined_by(instant).joined_by(instant)
     both.note_start()
     async with asyncio.timeout(HANG_SECONDS):
         await both.all_started()

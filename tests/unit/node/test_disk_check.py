@@ -7,7 +7,7 @@ import pytest
 
 from croncord.clock import ManualClock
 from croncord.errors import StoreError
-from croncord.node.disk_check import TOLD_SECONDS, DiskCheck
+from croncord.node.host.disk_check import TOLD_SECONDS, DiskCheck
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.node.supervision import CHARACTERS, LINES, Excerpt
+from croncord.node.process.supervision import CHARACTERS, LINES, Excerpt
 from croncord.protocol.log_frames import (
     END,
     STDERR,

@@ -15,8 +15,10 @@ import pytest
 from restricted_machine import restricted
 from waiting import eventually, wait_until
 
-from croncord.node import forker, kill, launcher, own_process, spawn, usage
-from croncord.node.cgroup_root import CgroupRoot, find_home
+from croncord.node.host import daemon_process
+from croncord.node.process import forker, launcher
+from croncord.node.process.cgroup_root import CgroupRoot, find_home
+from croncord.node.shim import kill, spawn, usage
 
 only_compiled = pytest.mark.parametrize(
     "watcher", ["compiled"] if launcher.PROGRAM.exists() else []
@@ -121,9 +123,9 @@ def test_memory_is_measured_without_smaps_rollup(monkeypatch):
 
 
 def test_limit_of_open_files_that_cannot_be_restored_is_logged(monkeypatch, caplog):
-    monkeypatch.setattr(own_process, "_OPEN_FILES", (17, 17))
+    monkeypatch.setattr(daemon_process, "_OPEN_FILES", (17, 17))
     monkeypatch.setattr(resource, "prlimit", failing(errno.EPERM))
-    own_process.restore_open_files(os.getpid())
+    daemon_process.restore_open_files(os.getpid())
     assert "they inherit the daemon's limit" in caplog.text
 
 

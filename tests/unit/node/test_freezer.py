@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from waiting import wait_until
 
-from croncord.node import freezer_worker
-from croncord.node.freezer_worker import look
+from croncord.node.host import freezer_worker
+from croncord.node.host.freezer_worker import look
 
 WORKER = """
 import os, runpy, sys, time

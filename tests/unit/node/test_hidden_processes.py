@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from croncord.node.launcher import PROGRAM
+from croncord.node.process.launcher import PROGRAM
 
 HERE = Path(__file__).parent
 TESTS = [

@@ -10,10 +10,10 @@ import sys
 import pytest
 from waiting import HANG_SECONDS, eventually, wait_until
 
-from croncord.node import kill
-from croncord.node.clearing import end_runs
-from croncord.node.rundir import read_json
-from croncord.node.shim_handle import ShimHandle
+from croncord.node.process.cleanup import end_runs
+from croncord.node.process.shim_handle import ShimHandle
+from croncord.node.shim import kill
+from croncord.node.shim.rundir import read_json
 from croncord.protocol.ports import LogKey
 
 PYTHON = f"#!{sys.executable} -I\n"

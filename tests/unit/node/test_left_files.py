@@ -15,7 +15,7 @@ from waiting import eventually
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import GivenFiles, Run, RunFiles
 from croncord.errors import StoreError
-from croncord.node import left_files, order
+from croncord.node.process import artifacts, launch_spec
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LogKey
 
@@ -93,7 +93,7 @@ async def test_links_and_other_things_are_named_and_not_kept(memory_logs, tmp_pa
 async def test_what_is_beyond_a_limit_is_named_and_the_rest_is_kept(
     memory_logs, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(left_files, "COUNT_MAX", 3)
+    monkeypatch.setattr(artifacts, "COUNT_MAX", 3)
     left = {"a": b"12345", "b": b"123456", "c": b"12345", "d": b"", "e": b""}
     directory = run_directory(tmp_path / "run", left, bytes_max=10)
     files, told, found = await kept(memory_logs, directory)
@@ -116,7 +116,7 @@ async def test_deep_directories_end_somewhere_and_are_removed_all_the_same(memor
     assert len(found) == 1
     assert files.left_out == 1
     assert "more than 32 directories deep" in told
-    order.remove_directory(directory)
+    launch_spec.remove_directory(directory)
     assert not directory.exists()
 
 
@@ -161,12 +161,12 @@ async def test_files_that_a_restart_of_the_machine_may_have_cut_short_are_not_ke
     memory_logs, tmp_path, monkeypatch
 ):
     directory = run_directory(tmp_path / "run", {"a": b"1"})
-    monkeypatch.setattr(left_files, "boot_id", lambda: "another")
+    monkeypatch.setattr(artifacts, "boot_id", lambda: "another")
     told = (await keep(memory_logs, KEY, directory))[1]
     assert told.endswith("artifacts: the host rebooted before the artifacts were stored")
     monkeypatch.undo()
     await keep(memory_logs, KEY, directory)
-    monkeypatch.setattr(left_files, "boot_id", lambda: "another")
+    monkeypatch.setattr(artifacts, "boot_id", lambda: "another")
     assert (await kept(memory_logs, directory))[2] == {"a": b"1"}, "packed, and safe on disk"
 
 

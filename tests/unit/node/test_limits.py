@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from waiting import eventually
 
-from croncord.node import usage
-from croncord.node.kill import look
-from croncord.node.result_queue import result_of
+from croncord.node.agent.result_queue import result_of
+from croncord.node.shim import usage
+from croncord.node.shim.kill import look
 from croncord.protocol.log_frames import gap_bytes
 
 PYTHON = f"#!{sys.executable}\n"

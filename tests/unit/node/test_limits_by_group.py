@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from waiting import eventually
 
-from croncord.node.cgroup import Cgroup
-from croncord.node.kill import look
+from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.kill import look
 
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024

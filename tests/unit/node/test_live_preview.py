@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.node.live_preview import GLIMPSE_BYTES, Glimpses
+from croncord.node.shim.live_preview import GLIMPSE_BYTES, Glimpses
 
 
 def test_a_second_passes_before_the_first_glimpse_and_it_says_how_far_the_output_is():

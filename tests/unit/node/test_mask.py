@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from croncord.node.mask import STARS, Mask
+from croncord.node.shim.secret_masking import STARS, Mask
 
 
 def masked(values, *pieces):

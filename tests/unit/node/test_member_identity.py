@@ -10,7 +10,7 @@ from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.errors import OutcomeUnknown
-from croncord.node.member_identity import PERIOD_SECONDS, REPORTED_SECONDS, MemberIdentity
+from croncord.node.peers.member_identity import PERIOD_SECONDS, REPORTED_SECONDS, MemberIdentity
 from croncord.raft.solo import SoloReplica
 from croncord.state.port import RefusedCopy
 from croncord.state.worker_commands import TakeIdentity

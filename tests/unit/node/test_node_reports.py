@@ -5,7 +5,7 @@ import pytest
 from builders import vitals
 
 from croncord.clock import ManualClock
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 

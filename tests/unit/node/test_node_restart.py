@@ -12,7 +12,7 @@ import pytest
 import waiting
 
 from croncord.domain.runs.record import run_id
-from croncord.node.kill import find_processes, marks_of, send
+from croncord.node.shim.kill import find_processes, marks_of, send
 
 NODE = """
     import asyncio, json, sys
@@ -20,9 +20,9 @@ NODE = """
     from croncord.clock import SystemClock
     from croncord.logs.log_store import LogStore
     from croncord.domain.model import JobSpec
-    from croncord.node.agent import Agent
-    from croncord.node.agent_journal import FileJournal
-    from croncord.node.runner import ProcessRunner
+    from croncord.node.agent.agent import Agent
+    from croncord.node.agent.journal import FileJournal
+    from croncord.node.process.runner import ProcessRunner
     from croncord.protocol.ports import LogKey
     from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
     from croncord.raft.solo import SoloReplica

@@ -6,8 +6,8 @@ from sample_services import Office, fast_directory
 
 from croncord.clock import SystemClock
 from croncord.errors import NotFound, Unreachable
-from croncord.node.peer_check import PeerCheck
-from croncord.node.peers import RefusedCall
+from croncord.node.peers.client import RefusedCall
+from croncord.node.peers.leader_check import PeerCheck
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 
 N2, N3 = "http://n2.example:8470", "http://n3.example:8470"

@@ -16,7 +16,7 @@ from croncord.clock import ManualClock, SystemClock
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import NotFound, Unreachable
 from croncord.net.peer_auth import PeerSigner
-from croncord.node.peers import HttpPeers, RefusedCall
+from croncord.node.peers.client import HttpPeers, RefusedCall
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import NodeReport, Vitals

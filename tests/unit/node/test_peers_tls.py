@@ -13,7 +13,7 @@ from croncord.clock import SystemClock
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import Unreachable
 from croncord.net.peer_auth import PeerSigner
-from croncord.node.peers import HttpPeers
+from croncord.node.peers.client import HttpPeers
 from croncord.protocol.vitals import Vitals
 
 KEY = a_key()

@@ -6,7 +6,7 @@ from builders import Cluster
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState
-from croncord.node.pressure import Room, pressure
+from croncord.node.host.pressure import Room, pressure
 from croncord.node.scripted import Play
 
 FINE = Room(

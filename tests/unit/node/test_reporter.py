@@ -7,8 +7,8 @@ from builders import NOON, node, vitals
 from waiting import HANG_SECONDS
 
 from croncord.clock import SystemClock
-from croncord.node.node_reports import NodeReports
-from croncord.node.reporter import Reporter
+from croncord.node.peers.node_reports import NodeReports
+from croncord.node.peers.reporter import Reporter
 from croncord.raft.solo import SoloReplica
 from croncord.state.commands import PutNode
 
@@ -53,7 +53,7 @@ def measure(_runs, _index):
 
 
 async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(monkeypatch):
-    monkeypatch.setattr("croncord.node.reporter.PERIOD_SECONDS", 3600)
+    monkeypatch.setattr("croncord.node.peers.reporter.PERIOD_SECONDS", 3600)
     replica = SoloReplica("n3")
     await replica.start()
     for name in ("n1", "n2", "n3"):

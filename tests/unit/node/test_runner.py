@@ -20,8 +20,9 @@ from waiting import eventually
 
 from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound, StoreError
-from croncord.node import order, supervision
-from croncord.node.rundir import read_json
+from croncord.node.process import launch_spec as order
+from croncord.node.process import supervision
+from croncord.node.shim.rundir import read_json
 from croncord.protocol.log_frames import gap_bytes
 from croncord.protocol.ports import LogKey, OutputBehind
 

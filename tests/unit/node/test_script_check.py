@@ -5,7 +5,7 @@ import shutil
 import pytest
 from waiting import HANG_SECONDS
 
-from croncord.node.script_check import SyntaxChecker
+from croncord.node.process.syntax_check import SyntaxChecker
 
 if shutil.which("bash", path="/bin:/usr/bin") is None:  # pragma: no cover
     pytest.skip("no bash here", allow_module_level=True)
@@ -13,7 +13,7 @@ if shutil.which("bash", path="/bin:/usr/bin") is None:  # pragma: no cover
 
 @pytest.fixture(autouse=True)
 def no_check_times_out(monkeypatch):
-    monkeypatch.setattr("croncord.node.script_check.CHECK_SECONDS", HANG_SECONDS)
+    monkeypatch.setattr("croncord.node.process.syntax_check.CHECK_SECONDS", HANG_SECONDS)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.node.script import prepare_script
+from croncord.node.process.script import prepare_script
 
 BASH = ("/bin/bash",)
 ENV_PYTHON = ("/usr/bin/env", "python3")

@@ -6,7 +6,7 @@ import msgspec
 from builders import NOON, at, vitals
 
 from croncord.clock import ManualClock
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import RunningScripts
 
 

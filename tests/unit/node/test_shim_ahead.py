@@ -11,11 +11,11 @@ import psutil
 import pytest
 from waiting import HANG_SECONDS, eventually
 
-from croncord.node import launcher, order
+from croncord.node.process import launch_spec, launcher
 
 WRITER = """
 import asyncio, sys, time
-from croncord.node.launcher import Launcher
+from croncord.node.process.launcher import Launcher
 
 async def main(directory, witness):
     it = Launcher()
@@ -53,9 +53,9 @@ async def waiting_shim(zygote_pid):
 @pytest.fixture
 def slow_disk(monkeypatch):
     """Nothing is written before this is set."""
-    write, goes_on = order._write, threading.Event()
+    write, goes_on = launch_spec._write, threading.Event()
     monkeypatch.setattr(
-        order, "_write", lambda *given: goes_on.wait(HANG_SECONDS) and write(*given)
+        launch_spec, "_write", lambda *given: goes_on.wait(HANG_SECONDS) and write(*given)
     )
     yield goes_on
     goes_on.set()
@@ -83,7 +83,7 @@ async def test_a_full_disk_is_named_and_the_shim_starts_nothing(bench, monkeypat
     def refuse(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(order, "_place_script", refuse)
+    monkeypatch.setattr(launch_spec, "_place_script", refuse)
     _, end = await bench.run(f"touch {tmp_path}/witness")
     assert end.outcome == "start_failed"
     assert "No space left on device" in end.detail

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from croncord.node.launcher import PROGRAM
+from croncord.node.process.launcher import PROGRAM
 
 
 @pytest.mark.heavy

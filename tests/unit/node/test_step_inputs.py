@@ -18,10 +18,10 @@ from croncord.domain.model import JobSpec, Node
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
-from croncord.node import inputs
-from croncord.node.agent import Agent
-from croncord.node.agent_journal import VolatileJournal
-from croncord.node.result_queue import ResultQueue
+from croncord.node.agent import inputs
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import VolatileJournal
+from croncord.node.agent.result_queue import ResultQueue
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.raft.solo import SoloReplica

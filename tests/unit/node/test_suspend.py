@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from croncord.node import rundir
-from croncord.node.order import draw_up, write
+from croncord.node.process.launch_spec import draw_up, write
+from croncord.node.shim import rundir
 
 HOUR_MS = 3_600_000
 SHIM = """

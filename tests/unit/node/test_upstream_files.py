@@ -9,8 +9,8 @@ from left_files import keep, leave, run_directory
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, RunFiles
-from croncord.node.left_files import NAMED_MAX
-from croncord.node.upstream_files import download
+from croncord.node.process.artifacts import NAMED_MAX
+from croncord.node.process.upstream_artifacts import download
 from croncord.protocol.ports import LogKey
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)

@@ -6,7 +6,7 @@ from builders import NOON
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import JobSpec
 from croncord.errors import NotFound, StoreError
-from croncord.node.inputs import job_secrets
+from croncord.node.agent.inputs import job_secrets
 from croncord.node.vault import SecretVault
 from croncord.state.state import ClusterState
 

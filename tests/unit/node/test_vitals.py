@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 
 from croncord.clock import ManualClock
-from croncord.node.cgroup_root import NO_GROUPS
-from croncord.node.vitals import VitalsProbe
+from croncord.node.host.vitals import VitalsProbe
+from croncord.node.process.cgroup_root import NO_GROUPS
 
 
 async def test_vitals_are_those_of_this_machine(tmp_path):

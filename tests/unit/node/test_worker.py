@@ -11,9 +11,9 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, StoreError
-from croncord.node import attachment
-from croncord.node.outputs_at_members import OutputsAtMembers
 from croncord.node.scripted import Play
+from croncord.node.worker import connection
+from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Asked, Attach, CatchUp
 from croncord.service.workers import AccessEnded, ConnectedWorker, Peer
@@ -173,7 +173,7 @@ async def test_a_worker_may_not_speak_for_others(site):
 
 
 async def test_a_worker_leaves_a_member_that_has_no_leader_for_another_one(site, monkeypatch):
-    monkeypatch.setattr(attachment, "REPORT_SECONDS", 0.3)
+    monkeypatch.setattr(connection, "REPORT_SECONDS", 0.3)
     other = await site.serve()
     site.begin(other.url)
     left = (await eventually(lambda: site.attachment.link)).url

@@ -11,8 +11,8 @@ from worker_site import ME, Site
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
-from croncord.node import attachment
 from croncord.node.scripted import Play, ScriptedMachine
+from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
 from croncord.service import workers
 from croncord.state.commands import MarkNodes, PutNode, RemoveNode
@@ -30,7 +30,7 @@ DAY = timedelta(days=1, seconds=1)
 @pytest.fixture
 async def site(tmp_path, monkeypatch):
     for name in ("RETRY_SECONDS", "KEY_CHECK_SECONDS", "KEY_RETRY_SECONDS"):
-        monkeypatch.setattr(attachment, name, 0.02)
+        monkeypatch.setattr(connection, name, 0.02)
     it = Site(tmp_path, level=4)
     await it.open()
     yield it

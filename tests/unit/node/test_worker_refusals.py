@@ -9,7 +9,7 @@ from peer_server import free_port
 from sample_services import fast_directory
 from worker_site import Site
 
-from croncord.node.attachment import Attachment
+from croncord.node.worker.connection import Attachment
 from croncord.state.commands import InitCluster
 from croncord.tls.authority import new_authority
 from croncord.tls.caller import verifying_context

@@ -14,8 +14,8 @@ from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, GivenSecret, Messages, RunFiles
 from croncord.errors import Forbidden, Malformed, NotFound
+from croncord.node.agent.encrypted_outputs import output_label, true_outputs
 from croncord.node.scripted import Play
-from croncord.node.sealed_outputs import output_label, true_outputs
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import (

@@ -12,7 +12,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.node.scripted import Play
 from croncord.protocol.worker import Report
 from croncord.service.worker_rights import RUNS_MAX, own_command

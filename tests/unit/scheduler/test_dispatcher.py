@@ -10,7 +10,7 @@ from waiting import HANG_SECONDS, eventually
 from croncord.clock import ManualClock, SystemClock
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.state.commands import AssignRuns, ClaimRuns, PutJob, PutNode, TriggerRun

@@ -11,7 +11,7 @@ from waiting import eventually
 from croncord.clock import ManualClock
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec, Parameter
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
 from croncord.scheduler.planner_input import PlannerTimeouts

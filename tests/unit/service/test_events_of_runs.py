@@ -1,7 +1,7 @@
 import msgspec
 from sample_services import OPERATOR, VIEWER
 
-from croncord.node.node_reports import NodeReports
+from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import Vitals
 
 

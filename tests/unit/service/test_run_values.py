@@ -6,7 +6,7 @@ from sample_services import ADMIN, OPERATOR
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.feature_level import needed_level
 from croncord.errors import Invalid
-from croncord.node.inputs import Inputs, attempt_environment, given_secrets
+from croncord.node.agent.inputs import Inputs, attempt_environment, given_secrets
 from croncord.node.vault import SecretVault
 
 VAULT = SecretVault(b"the cluster secret")

@@ -1,0 +1,534 @@
+"""Does what the cluster agreed that this node should do: claim, start, end, report.
+
+It watches its own copy of the agreed state and nothing else. What it does with an attempt:
+
+    pending, assigned here     claim it, many in one proposal
+    running, not in hand       judge it by its note, see `croncord.node.agent.journal`; one that was
+                               claimed for this node together with its assignment has none
+    claimed by another process report it as lost: that process may have started it
+    running, in hand           see it through; end it when its end is asked for
+    in hand, declared lost     say that it runs here, so that it counts as running again
+    in hand, no longer ours    end it
+
+What a claim proposal returns is not needed: a claim counts when the applied state says so, also when
+the proposal itself seemed to fail.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from croncord.clock import Clock
+from croncord.domain.runs import start_window
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.errors import Conflict, CronCordError, NotFound, StoreError
+from croncord.node.agent.encrypted_outputs import audience
+from croncord.node.agent.journal import AgentJournal, Note
+from croncord.node.agent.result_queue import ResultQueue, result_of, unstarted
+from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_along
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
+from croncord.state.overlapping import running_beside
+from croncord.state.port import AgreedState
+from croncord.state.reconnecting import lost_attempt
+from croncord.state.worker_orders import was_given_to_worker
+
+log = logging.getLogger(__name__)
+
+CLAIM_AHEAD_SECONDS: Final = 2.0
+"""A run is claimed that long before it is due, not earlier: until then it can be called off."""
+CLAIMS: Final = 500
+"""How many claims go into one proposal."""
+SUPERSEDED_GRACE_SECONDS: Final = 10
+PRESSURE_LOOK_SECONDS: Final = 1.0
+"""How soon a node that is short of something looks whether that is over."""
+
+LOOK_SECONDS: Final = 5.0
+"""How often a node with runs that are due later looks at the clock."""
+
+_RETRY_SECONDS = 0.5
+_DRAIN_LOOK_SECONDS = 0.05
+
+
+class Agent:
+    """Runs on every node. It starts the runner and stops it."""
+
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: AgreedState,
+        runner: Runner,
+        clock: Clock,
+        journal: AgentJournal,
+        offset: Callable[[], int],
+        pressure: Callable[[], str] = str,
+        vault: Vault | None = None,
+        ended_run: Callable[[str], Run | None] = lambda _: None,
+        instance: str = "",
+        runs_jobs: bool = True,
+    ) -> None:
+        """Take what it works with.
+
+        `offset` tells how many milliseconds this node's clock is ahead of the leader's, `pressure`
+        what the machine is too short of to take new runs, `ended_run` a row of the ledger.
+        `instance` identifies this process; see `croncord.node.host.instance`. Without `runs_jobs` it
+        starts no script, not even for a run that was claimed for it.
+        """
+        self._name = name
+        self._instance = instance
+        self._runs_jobs = runs_jobs
+        self._replica = replica
+        self._runner = runner
+        self._clock = clock
+        self._journal = journal
+        self._offset = offset
+        self._vault = vault
+        self._pressure = pressure
+        self._told_pressure = ""
+        self._results = ResultQueue(
+            name=name,
+            replica=replica,
+            clock=clock,
+            leader_now=self._leader_now,
+            on_agreed=self._forget,
+        )
+        self._starter = Starter(
+            name=name,
+            replica=replica,
+            clock=clock,
+            leader_now=self._leader_now,
+            journal=journal,
+            launch=self._launch,
+            runner=runner,
+            vault=vault,
+            ended_run=ended_run,
+        )
+        self._news = asyncio.Event()
+        self._tasks: dict[LogKey, asyncio.Task[None]] = {}
+        """Attempts this node takes care of, until their results are agreed."""
+        self._launched: set[LogKey] = set()
+        """Those of them that the runner knows."""
+        self._starting: set[LogKey] = set()
+        """Those of them whose script the runner has not started yet: it is made ready ahead."""
+        self._ending: set[LogKey] = set()
+        """Those of them that were told to end."""
+        self._reported: set[LogKey] = set()
+        """Attempts whose results are agreed; kept while the state still shows them as running."""
+        self._background: set[asyncio.Task[None]] = set()
+        self._claiming: asyncio.Task[None] | None = None
+        self._reconnecting: asyncio.Task[None] | None = None
+        self._alarm: asyncio.Task[None] | None = None
+        self._is_caught_up = False
+        self._is_draining = False
+
+    def is_caught_up(self) -> bool:
+        """Whether the leader may claim runs for this node.
+
+        Before that, the node cannot distinguish such a run from one that it started before a reboot.
+        """
+        return self._is_caught_up and self._has_identity() and not self._is_draining
+
+    async def run(self) -> None:
+        """Take care of this node's runs for ever; cancel to stop. Scripts go on then."""
+        self._spawn(self._results.run())
+        unsubscribe = self._replica.subscribe(lambda *_: self._news.set())
+        try:
+            for key in await self._runner.start():
+                self._launched.add(key)
+                self._start_task(key, self._follow(key))
+            self._spawn(self._catch_up())
+            while True:
+                self._news.clear()
+                self._reconcile()
+                await self._news.wait()
+        finally:
+            unsubscribe()
+            tasks = {*self._tasks.values(), *self._background}
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._runner.stop()
+
+    async def drain(self, *, timeout_seconds: float) -> None:
+        """Claim nothing more; return when what was claimed runs and all results are agreed.
+
+        Returns after the timeout in any case: the next start of this node does the rest.
+        """
+        self._is_draining = True
+        give_up_at = self._clock.monotonic() + timeout_seconds
+        while self._clock.monotonic() < give_up_at:
+            is_starting = self._claiming is not None or self._tasks.keys() - self._launched
+            if not is_starting and not self._starting and self._results.is_empty:
+                return
+            await self._clock.sleep(_DRAIN_LOOK_SECONDS)
+
+    async def finish(self) -> None:
+        """Claim nothing more; return when nothing is in hand and all results are agreed."""
+        self._is_draining = True
+        while self.is_busy():
+            await self._clock.sleep(_DRAIN_LOOK_SECONDS)
+
+    def is_busy(self) -> bool:
+        """Whether a run is claimed, running or not reported yet, or that is still unknown."""
+        if not self._is_caught_up or self._claiming is not None or self._tasks:
+            return True
+        is_claimed = any(run.state is not RunState.PENDING for run in self._mine().values())
+        return is_claimed or not self._results.is_empty
+
+    def _leader_now(self) -> datetime:
+        return self._clock.now() - self._ahead()
+
+    def _ahead(self) -> timedelta:
+        return timedelta(milliseconds=self._offset())
+
+    async def _catch_up(self) -> None:
+        """Wait until this copy holds all that was agreed before now.
+
+        Until then what it says may be outdated: nothing is started for it. What was told to end is
+        ended all the same, for that is never taken back.
+        """
+        while True:
+            try:
+                await self._replica.barrier()
+            except CronCordError as error:
+                log.info("waiting for the cluster before accepting runs: %s", error)
+                await self._clock.sleep(_RETRY_SECONDS)
+            else:
+                break
+        # Notes on a disk that went back say of what was started since that it is still to be started.
+        is_believed = not self._replica.status().rolled_back
+        current = set(self._mine()) if is_believed else set()
+        await self._journal.forget(set(self._journal.keys()) - current - self._tasks.keys())
+        if not (is_believed and self._journal.is_whole):
+            await self._note_unknown()
+        self._is_caught_up = True
+        self._news.set()
+
+    async def _note_unknown(self) -> None:
+        """Note which runs may have been started without a trace on this disk."""
+        while True:
+            unknown = {
+                key
+                for key, run in self._mine().items()
+                if run.state is not RunState.PENDING
+                # Of one that was claimed along, a `claiming` may have been overtaken by its start.
+                and (self._journal.note(key) is None or was_claimed_along(run))
+            } - self._tasks.keys()
+            try:
+                await self._journal.make_whole(sorted(unknown))
+            except StoreError as error:
+                log.warning("not accepting runs yet: %s %s", error.message, error.hint)
+                await self._clock.sleep(_RETRY_SECONDS)
+            else:
+                return
+
+    def _has_identity(self) -> bool:
+        """Whether this process, and no other with the same name, may start the node's runs."""
+        me = self._replica.state.nodes.get(self._name)
+        return me is None or me.instance in ("", self._instance)
+
+    def _mine(self) -> dict[LogKey, Run]:
+        runs = self._replica.state.runs_of_node(self._name)
+        return {LogKey(run.id, run.attempt): run for run in runs}
+
+    # Comparing what is agreed with what is in hand
+
+    def _reconcile(self) -> None:
+        mine = self._mine()
+        self._reported &= mine.keys()
+        pending: dict[LogKey, Run] = {}
+        for key, run in mine.items():
+            if run.state is RunState.PENDING:
+                pending[key] = run
+            elif key not in self._tasks and key not in self._reported:
+                if self._is_caught_up and self._has_identity():
+                    self._start_task(key, self._resume_attempt(key, run.claimed_by))
+            elif run.kill is not None and key in self._launched:
+                is_reported = run.kill.signalled_at is not None
+                self._end(key, run.kill.grace_seconds, report=not is_reported)
+        lost = self._review_unassigned(self._launched - mine.keys())
+        if not self._has_identity():
+            return
+        if lost:  # until they count again, anything could start beside them
+            self._reconnect(lost)
+        else:
+            self._claim_due(pending)
+
+    def _review_unassigned(self, keys: set[LogKey]) -> list[LogKey]:
+        """Kill the unwanted ones of these attempts; return those that are lost and still run."""
+        lost: list[LogKey] = []
+        for key in keys:
+            if self._is_lost_and_runs(key):
+                lost.append(key)
+            elif self._is_unwanted(key):
+                row = self._replica.state.run(key.run_id)
+                kill = None if row is None else row.kill
+                grace_seconds = SUPERSEDED_GRACE_SECONDS if kill is None else kill.grace_seconds
+                self._end(key, grace_seconds, report=False)
+        return lost
+
+    def _is_held(self, run: Run) -> bool:
+        """Whether a run that was taken for lost is back, and this one may not start beside it."""
+        state = self._replica.state
+        return bool(running_beside(state, run) or state.lock_blocker(run.id, run.locks))
+
+    def _is_lost_and_runs(self, key: LogKey) -> bool:
+        """Whether the cluster takes an attempt for lost that runs here and may go on."""
+        state = self._replica.state
+        if state.level < 2:
+            return False
+        run = lost_attempt(state, self._name, key.run_id, key.attempt)
+        return run is not None and run.kill is None and self._runner.is_alive(key)
+
+    def _reconnect(self, keys: Sequence[LogKey]) -> None:
+        me = self._replica.state.nodes.get(self._name)
+        # A leader that has not heard from this node would take them for lost again.
+        if me is not None and me.up and self._reconnecting is None:
+            self._reconnecting = self._spawn(self._say_that_they_run(keys[:CLAIMS]))
+
+    async def _say_that_they_run(self, keys: Sequence[LogKey]) -> None:
+        log.info("%d runs that were marked as lost are still running on this node", len(keys))
+        command = ReconnectRuns(
+            at=self._leader_now(), by=f"node:{self._name}", node=self._name, claims=_claims(keys)
+        )
+        try:
+            await self._replica.propose(command)
+        except CronCordError as error:
+            log.warning(
+                "some runs that were marked as lost are still running, but this node could not notify the cluster: %s",
+                error,
+            )
+            await self._clock.sleep(_RETRY_SECONDS)
+        finally:
+            self._reconnecting = None
+            self._news.set()
+
+    def _claim_due(self, pending: dict[LogKey, Run]) -> None:
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        if not pending:
+            return
+        now = self._leader_now()
+        me = self._replica.state.nodes.get(self._name)
+        # An ephemeral worker may vanish at any time, and what it has claimed is then lost.
+        ahead = 0.0 if me is not None and me.ephemeral_seconds else CLAIM_AHEAD_SECONDS
+        early = {key: (run.due_at - now).total_seconds() for key, run in pending.items()}
+        due = [
+            key
+            for key, run in pending.items()
+            if early[key] <= ahead
+            and not self._is_too_late(run, now)
+            and not self._is_held(run)
+            and not (me is not None and was_given_to_worker(run, me))
+        ]
+        short_of = self._short_of() if due else ""
+        may_claim = self._is_caught_up and not self._is_draining and not short_of
+        if due and may_claim and self._claiming is None:
+            self._claiming = self._spawn(self._claim(due[:CLAIMS]))
+        later = [seconds for seconds in early.values() if seconds > ahead]
+        waits = [min(later) - ahead] if later else []
+        if short_of:
+            waits.append(PRESSURE_LOOK_SECONDS)
+        if waits:
+            # In short steps: the clock may be corrected, or the machine sleep.
+            self._alarm = self._spawn(self._wake_in(min(*waits, LOOK_SECONDS)))
+
+    def _short_of(self) -> str:
+        short_of = self._pressure()
+        if short_of != self._told_pressure:
+            self._told_pressure = short_of
+            log.warning("this node is %s", short_of or "accepting new runs again")
+        return short_of
+
+    def _is_too_late(self, run: Run, now: datetime) -> bool:
+        """Whether it may not start any more; the leader will say so in its row."""
+        job = self._replica.state.job_version(run.job_id, run.job_version)
+        return job is not None and start_window.has_passed(run, job.spec.misfire, now)
+
+    def _is_unwanted(self, key: LogKey) -> bool:
+        """Whether the process of an attempt that is not ours any more should end."""
+        run = self._replica.state.run(key.run_id)
+        if run is None:  # not lost, or nothing could correct the row any more
+            return self._is_caught_up
+        # What was declared lost is seen through, unless somebody had asked for its end.
+        is_over = not run.is_open and (run.state is not RunState.LOST or run.kill is not None)
+        return run.attempt > key.attempt or is_over
+
+    async def _wake_in(self, seconds: float) -> None:
+        await self._clock.sleep(seconds)
+        self._news.set()
+
+    async def _claim(self, keys: Sequence[LogKey]) -> None:
+        command = ClaimRuns(
+            at=self._leader_now(),
+            by=f"node:{self._name}",
+            node=self._name,
+            claims=_claims(keys),
+        )
+        try:
+            await self._note_claims(keys)
+            await self._replica.propose(command)
+        except CronCordError as error:
+            log.warning("could not accept %d runs assigned to this node: %s", len(keys), error)
+            await self._clock.sleep(_RETRY_SECONDS)
+        else:
+            refused = set(keys) - self._mine().keys()
+            await self._journal.forget(refused)
+        finally:
+            self._claiming = None
+            self._news.set()
+
+    async def _note_claims(self, keys: Sequence[LogKey]) -> None:
+        """Note what is to be claimed; what starts as soon as it is claimed needs no second note."""
+        # Of a disk that went back a `starting` is not believed, see `_is_surely_unstarted`.
+        mine = {} if self._replica.status().rolled_back else self._mine()
+        at_once = {key for key in keys if self._starter.starts_at_once(mine.get(key))}
+        notes = {Note.STARTING: at_once, Note.CLAIMING: set(keys) - at_once}
+        await asyncio.gather(
+            *(self._journal.write(note, sorted(noted)) for note, noted in notes.items() if noted)
+        )
+
+    # One attempt
+
+    def _start_task(self, key: LogKey, attempt: Coroutine[Any, Any, RunResult]) -> None:
+        self._tasks[key] = asyncio.create_task(self._run_attempt(key, attempt))
+
+    async def _run_attempt(self, key: LogKey, attempt: Coroutine[Any, Any, RunResult]) -> None:
+        try:
+            result = await attempt
+        except AssignmentRevoked:
+            self._drop(key)
+            await self._journal.forget([key])
+            return
+        # Whatever broke, the run must not stay open for ever: this node cannot tell how it ends.
+        except Exception as error:
+            log.exception("cannot track attempt %d of run %s", key.attempt, key.run_id)
+            detail = f"the node could not track the run: {error!r}"
+            result = self._lost(key, detail)
+        self._results.submit(result)
+
+    async def _resume_attempt(self, key: LogKey, claimed_by: str) -> RunResult:
+        """Take up an attempt that the state gives to this node and that nobody here knows of."""
+        note = self._journal.note(key)
+        if note is Note.STARTING and not self._is_surely_unstarted(key):
+            return self._lost(key, "the node restarted while the run was starting or running")
+        if note is Note.UNKNOWN:
+            return self._lost(
+                key,
+                "cannot determine whether the script ran: the host rebooted or the node lost its record of started runs",
+            )
+        if claimed_by not in ("", self._instance):
+            return self._lost(
+                key,
+                "cannot determine whether the script ran: the run was accepted before a reboot, "
+                "or by a copy of this node",
+            )
+        if not self._runs_jobs:
+            detail = f"{self._name} is configured to run no jobs (run_jobs = false)"
+            return unstarted(key, RunState.FAILED, Reason.START_FAILED, self._leader_now(), detail)
+        return await self._starter.start(key) or await self._follow(key)
+
+    def _is_surely_unstarted(self, key: LogKey) -> bool:
+        """Whether a script that the runner does not know of never began.
+
+        It finds each that began, as long as the machine was not restarted and its disk did not go back.
+        """
+        return self._journal.is_of_this_boot(key) and not self._replica.status().rolled_back
+
+    async def _launch(self, request: LaunchRequest) -> None:
+        self._launched.add(request.key)
+        self._starting.add(request.key)
+        try:
+            await self._runner.launch(request)
+        finally:
+            self._starting.discard(request.key)
+        run = self._replica.state.open_runs.get(request.key.run_id)
+        if run is None or run.attempt != request.key.attempt:  # it may have been taken for lost
+            self._news.set()
+
+    async def _follow(self, key: LogKey) -> RunResult:
+        end = await self._runner.wait(key)
+        # Nothing has ended in the future: then this machine's clock was set back since the start.
+        ahead = self._ahead() + max(timedelta(), end.finished_at - self._clock.now())
+        run = self._replica.state.open_runs.get(key.run_id)
+        if run is not None and end.started_at is not None:
+            # It waited for its instant; how far the clocks are apart is known to some milliseconds only.
+            ahead = min(ahead, end.started_at - run.due_at)
+        state = self._replica.state
+        sealed_for = audience(state, state.run(key.run_id))
+        return result_of(end, ahead=ahead, vault=self._vault, sealed_for=sealed_for)
+
+    def _lost(self, key: LogKey, detail: str) -> RunResult:
+        return unstarted(key, RunState.LOST, Reason.NODE_RESTARTED, self._leader_now(), detail)
+
+    def _end(self, key: LogKey, grace_seconds: int, *, report: bool) -> None:
+        if key not in self._ending:
+            self._ending.add(key)
+            self._spawn(self._kill(key, grace_seconds, report=report))
+
+    async def _kill(self, key: LogKey, grace_seconds: int, *, report: bool) -> None:
+        try:
+            await self._runner.kill(key, grace_seconds=grace_seconds)
+        except NotFound:  # it ended and its result was agreed meanwhile
+            return
+        except OSError as error:
+            log.warning("could not kill run %s: %s", key.run_id, error)
+            await self._clock.sleep(_RETRY_SECONDS)
+            self._ending.discard(key)
+            self._news.set()
+            return
+        command = ReportKill(
+            at=self._leader_now(),
+            by=f"node:{self._name}",
+            node=self._name,
+            run_id=key.run_id,
+            attempt=key.attempt,
+            signalled_at=self._leader_now(),
+        )
+        while report and key in self._mine():
+            try:
+                await self._replica.propose(command)
+            except CronCordError as error:
+                log.warning(
+                    "run %s was killed; cannot notify the cluster yet: %s", key.run_id, error
+                )
+                await self._clock.sleep(_RETRY_SECONDS)
+            else:
+                return
+
+    async def _forget(self, results: Sequence[RunResult]) -> None:
+        keys = [LogKey(result.run_id, result.attempt) for result in results]
+        for key in keys:
+            self._reported.add(key)
+            self._drop(key)
+        try:
+            await self._runner.forget(*keys)
+        except Conflict as error:  # `_run_attempt` gave up on it, and the next start adopts it
+            log.warning("cannot clean up the directories of finished runs: %s", error.message)
+        await self._journal.forget(keys)
+        self._news.set()
+
+    def _drop(self, key: LogKey) -> None:
+        self._tasks.pop(key, None)
+        self._launched.discard(key)
+        self._ending.discard(key)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(self._background_done)
+        return task
+
+    def _background_done(self, task: asyncio.Task[None]) -> None:
+        self._background.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("a background task of the run agent failed", exc_info=error)
+
+
+def _claims(keys: Sequence[LogKey]) -> tuple[Claim, ...]:
+    return tuple(Claim(run_id=key.run_id, attempt=key.attempt) for key in keys)

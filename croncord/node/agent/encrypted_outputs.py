@@ -1,0 +1,104 @@
+"""Encryption of the true values of outputs, which only downstream scripts may see.
+
+At feature level 4, each output whose visible value contains `***` has an encrypted value, even if
+the script printed the asterisks itself. Without one, the true value is unknown.
+"""
+
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from croncord.domain.runs.record import Messages, Run
+from croncord.errors import StoreError
+from croncord.node.shim.output_record import MASKED
+from croncord.protocol.ports import ProcessEnd, Vault
+from croncord.state.inheritance import may_receive_secrets
+from croncord.state.state import ClusterState
+
+
+class _Unmasked(msgspec.Struct, frozen=True):
+    values: dict[str, str]
+    secrets: tuple[str, ...]
+
+
+class TrueOutputs(NamedTuple):
+    """The outputs of a run, as its script printed them."""
+
+    values: dict[str, str]
+    secrets: set[str]
+    """Parts of the values that must be masked."""
+    errors: dict[str, str]
+    """Why an output is unavailable, by name."""
+
+
+def audience(state: ClusterState, run: Run | None) -> tuple[str, ...] | None:
+    """Return `Messages.sealed_for` of a run: its job's tags, unless every job may use its secrets."""
+    job = state.job_version(run.job_id, run.job_version) if run else None
+    if run is None or job is None:
+        return ()
+    secrets = [state.secrets.get(name) for name in job.spec.secrets]
+    may_be_limited = run.upstream or any(it is None or it.tags for it in secrets)
+    return job.spec.tags if run.secrets or (job.spec.tags and may_be_limited) else None
+
+
+def sealed_messages(
+    end: ProcessEnd, vault: Vault | None, sealed_for: tuple[str, ...] | None
+) -> Messages:
+    """Return the messages of a run, with its unmasked outputs encrypted."""
+    if not end.unmasked_outputs or vault is None:
+        return end.messages
+    sealed = {
+        name: vault.seal(output_label(end.key.run_id, name), text)
+        for name, text in end.unmasked_outputs.items()
+    }
+    return msgspec.structs.replace(end.messages, sealed_outputs=sealed, sealed_for=sealed_for)
+
+
+def true_outputs(
+    run: Run, vault: Vault | None, tags: Collection[str], *, may_be_masked: bool
+) -> TrueOutputs:
+    """Decrypt the outputs of a run for a job with these tags.
+
+    `may_be_masked` is false if the run is known to have no secrets.
+    """
+    found = TrueOutputs({}, set(), {})
+    for name, visible in run.messages.outputs.items():
+        sealed = run.messages.sealed_outputs.get(name)
+        if sealed is not None and vault is not None:
+            try:
+                text = vault.open(output_label(run.id, name), sealed)
+            except StoreError:
+                found.errors[name] = "was encrypted with another cluster secret"
+                continue
+            unmasked = msgspec.json.decode(text, type=_Unmasked)
+            if unmasked.secrets and not _is_trusted(run, tags):
+                found.errors[name] = "contains a secret, and the two jobs have no tag in common"
+                continue
+            found.values.update(unmasked.values)
+            found.secrets.update(unmasked.secrets)
+        elif sealed is not None or (may_be_masked and MASKED in visible):
+            found.errors[name] = (
+                "was masked, and its true value was not stored (that needs cluster feature level 4)"
+            )
+        else:
+            found.values[name] = visible
+    return found
+
+
+def withheld_unless_for(text: str, run: Run, readers: Iterable[Collection[str]]) -> str:
+    """Return a decrypted output, or a placeholder if no job with any of these tags may have it."""
+    has_secrets = msgspec.json.decode(text, type=_Unmasked).secrets
+    if not has_secrets or any(_is_trusted(run, tags) for tags in readers):
+        return text
+    return msgspec.json.encode(_Unmasked({}, (MASKED,))).decode()
+
+
+def _is_trusted(run: Run, tags: Collection[str]) -> bool:
+    sealed_for = run.messages.sealed_for
+    return sealed_for is None or may_receive_secrets(tags, sealed_for)
+
+
+def output_label(run_id: str, name: str) -> str:
+    """Return the name under which an output is encrypted."""
+    return f"output:{run_id}:{name}"

@@ -1,0 +1,172 @@
+"""Gets results agreed: many at once, and as often as it takes."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+import msgspec
+
+from croncord.clock import Clock
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.errors import CronCordError
+from croncord.node.agent.encrypted_outputs import sealed_messages
+from croncord.protocol.ports import LogKey, ProcessEnd, Vault
+from croncord.state.commands import COMMAND_BYTES_MAX, FinishRuns, RunResult
+from croncord.state.port import AgreedState
+
+DETAIL_CHARACTERS: Final = 1000
+
+_STATES: Final = {
+    "timed_out": (RunState.TIMED_OUT, Reason.TIMEOUT),
+    "killed": (RunState.KILLED, Reason.REQUESTED),
+    "limit_memory": (RunState.FAILED, Reason.LIMIT_MEMORY),
+    "limit_processes": (RunState.FAILED, Reason.LIMIT_PROCESSES),
+    "limit_log": (RunState.FAILED, Reason.LIMIT_LOG),
+    "start_failed": (RunState.FAILED, Reason.START_FAILED),
+    "lost": (RunState.LOST, Reason.NODE_RESTARTED),
+    "runner_killed": (RunState.LOST, Reason.RUNNER_KILLED),
+}
+
+
+def result_of(
+    end: ProcessEnd,
+    *,
+    ahead: timedelta,
+    vault: Vault | None = None,
+    sealed_for: tuple[str, ...] | None = None,
+) -> RunResult:
+    """Return the result of a process that ended.
+
+    `ahead` is how much this node's clock is ahead of the leader's: rows tell the leader's time.
+    """
+    if end.outcome == "exited":
+        state, reason = (RunState.SUCCEEDED if end.exit_code == 0 else RunState.FAILED), None
+    else:
+        state, reason = _STATES[end.outcome]
+    return RunResult(
+        run_id=end.key.run_id,
+        attempt=end.key.attempt,
+        state=state,
+        reason=reason,
+        started_at=None if end.started_at is None else end.started_at - ahead,
+        finished_at=end.finished_at - ahead,
+        exit_code=end.exit_code,
+        signal=end.signal,
+        cpu_seconds=end.cpu_seconds,
+        max_rss_bytes=end.max_rss_bytes,
+        log=end.log,
+        excerpt=end.excerpt,
+        detail=end.detail[:DETAIL_CHARACTERS],
+        signalled_at=None if end.signalled_at is None else end.signalled_at - ahead,
+        survivors=end.survivors,
+        messages=sealed_messages(end, vault, sealed_for),
+        files=end.files,
+    )
+
+
+def unstarted(key: LogKey, state: RunState, reason: Reason, at: datetime, detail: str) -> RunResult:
+    """Return the result of an attempt that has no process to tell about. `at`: leader's time."""
+    return RunResult(
+        run_id=key.run_id,
+        attempt=key.attempt,
+        state=state,
+        reason=reason,
+        finished_at=at,
+        detail=detail[:DETAIL_CHARACTERS],
+    )
+
+
+log = logging.getLogger(__name__)
+
+BATCH: Final = 100
+FIRST_PAUSE_SECONDS: Final = 0.2
+LONGEST_PAUSE_SECONDS: Final = 5.0
+
+
+class ResultQueue:
+    """Holds results until the cluster has agreed on them. Repeating one is harmless."""
+
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: AgreedState,
+        clock: Clock,
+        leader_now: Callable[[], datetime],
+        on_agreed: Callable[[Sequence[RunResult]], Awaitable[None]],
+    ) -> None:
+        """`on_agreed` is told which results need not be kept any longer."""
+        self._name = name
+        self._replica = replica
+        self._clock = clock
+        self._leader_now = leader_now
+        self._on_agreed = on_agreed
+        self._results: list[RunResult] = []
+        self._arrived = asyncio.Event()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether everything handed in is agreed."""
+        return not self._results
+
+    def submit(self, result: RunResult) -> None:
+        """Take a result."""
+        self._results.append(result)
+        self._arrived.set()
+
+    async def run(self) -> None:
+        """Get results agreed for ever; cancel to stop."""
+        pause_seconds = FIRST_PAUSE_SECONDS
+        while True:
+            await self._arrived.wait()
+            try:
+                batch = await self._supported(self._next_batch())
+                command = FinishRuns(
+                    at=self._leader_now(), by=f"node:{self._name}", node=self._name, results=batch
+                )
+                outcome = await self._replica.propose(command)
+            except CronCordError as error:
+                # Kept, and said again: the state machine ignores what it knows already.
+                log.warning("could not commit %d run results yet: %s", len(self._results), error)
+                await self._clock.sleep(pause_seconds)
+                pause_seconds = min(2 * pause_seconds, LONGEST_PAUSE_SECONDS)
+                continue
+            if outcome.refusal is not None:
+                log.error(
+                    "the cluster rejected %d run results: %s", len(batch), outcome.refusal.message
+                )
+            pause_seconds = FIRST_PAUSE_SECONDS
+            await self._on_agreed(batch)
+            del self._results[: len(batch)]
+            if not self._results:
+                self._arrived.clear()
+
+    def _next_batch(self) -> tuple[RunResult, ...]:
+        """Return as many results as fit into one command; outputs can make them large."""
+        size = 0
+        for count, result in enumerate(self._results[:BATCH]):
+            size += len(msgspec.msgpack.encode(result))
+            if count and size > COMMAND_BYTES_MAX // 2:
+                return tuple(self._results[:count])
+        return tuple(self._results[:BATCH])
+
+    async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
+        """Remove what the cluster's feature level does not support. Raises CronCordError."""
+        if self._replica.state.level < 4 and any(map(_needs_level_4, batch)):
+            await self._replica.barrier()  # after a restart, this node may not know the level yet
+        return batch if self._replica.state.level >= 4 else tuple(map(_below_level_4, batch))
+
+
+def _needs_level_4(result: RunResult) -> bool:
+    return bool(result.messages.sealed_outputs or result.messages.rejected_outputs)
+
+
+def _below_level_4(result: RunResult) -> RunResult:
+    if not _needs_level_4(result):
+        return result
+    messages = msgspec.structs.replace(
+        result.messages, sealed_outputs={}, sealed_for=None, rejected_outputs={}
+    )
+    return msgspec.structs.replace(result, messages=messages)

@@ -1,0 +1,244 @@
+"""From a claimed run to a started script: wait until it is nearly due, ask once more, note it, launch.
+
+A run is due when its instant has come both by the leader's time and by this machine's clock: a script
+that asks for the date at midnight must not read that of the day before.
+"""
+
+from collections.abc import Awaitable, Callable
+from datetime import datetime
+from typing import Final
+
+import msgspec
+
+from croncord.clock import Clock
+from croncord.domain.model import Job
+from croncord.domain.runs import start_window
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.errors import CronCordError, StoreError
+from croncord.node.agent.inputs import Inputs, InputSource, NotStarted, attempt_environment
+from croncord.node.agent.journal import AgentJournal, Note
+from croncord.node.agent.result_queue import unstarted
+from croncord.node.pace import Pace
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.state.commands import RunResult
+from croncord.state.port import AgreedState
+
+LATE_SECONDS: Final = 5.0
+"""Who is so late with a start, because the machine slept or restarted, asks the cluster first."""
+HEAD_START_SECONDS: Final = 0.4
+"""So long before its instant a start is noted and its shim made, which then waits for it."""
+CROWD_HEAD_START_SECONDS: Final = 2.0
+"""The same for one of many that are due at once, here or on nodes that may share this machine: as soon as it is claimed."""
+GIVEN_EARLY_SECONDS: Final = 1.5
+"""What got its node earlier than that is one of many: the leader decides such runs sooner."""
+SET_BACK_SECONDS: Final = 10.0
+"""Runs are claimed two seconds ahead. More to wait than this means that a clock was set back."""
+
+_LOOK_SECONDS = 1.0
+_RETRY_SECONDS = 0.5
+
+
+class AssignmentRevoked(Exception):
+    """The run is no longer this node's to start."""
+
+
+class Starter:
+    """Starts runs that this node has claimed."""
+
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: AgreedState,
+        clock: Clock,
+        leader_now: Callable[[], datetime],
+        journal: AgentJournal,
+        launch: Callable[[LaunchRequest], Awaitable[None]],
+        runner: Runner,
+        vault: Vault | None = None,
+        ended_run: Callable[[str], Run | None] = lambda _: None,
+    ) -> None:
+        """`clock` is that of the machine, `leader_now` the time that counts on the leader.
+
+        `ended_run` finds a row that the agreed state has no more.
+        """
+        self._name = name
+        self._replica = replica
+        self._clock = clock
+        self._leader_now = leader_now
+        self._journal = journal
+        self._launch = launch
+        self._inputs = InputSource(
+            replica=replica,
+            runner=runner,
+            clock=clock,
+            vault=vault,
+            ended_run=ended_run,
+            is_killed=lambda key: self._current(key).kill is not None,
+        )
+        self._pace = Pace()
+
+    def starts_at_once(self, run: Run | None) -> bool:
+        """Whether nothing but its claim keeps a run from starting."""
+        if run is None or run.upstream or run.joined or run.given is not None:
+            return False
+        return max(self._early_seconds(run)) <= 0
+
+    async def start(self, key: LogKey) -> RunResult | None:
+        """Return None when it is launched, else how it ended without a start. Raises AssignmentRevoked."""
+        try:
+            return await self._start(key)
+        except NotStarted as outcome:
+            return self._ended(key, RunState.FAILED, Reason.START_FAILED, str(outcome))
+
+    async def _start(self, key: LogKey) -> RunResult | None:
+        await self._pace.turn()
+        run = await self._wait_until_due(key)
+        job = self._replica.state.job_version(run.job_id, run.job_version)
+        if job is None:
+            raise NotStarted("the job definition no longer exists")
+        job = _with_trusted_tags(job)
+        if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
+            detail = (
+                "the node accepted the run but did not start it by the latest allowed start time "
+                "(see misfire.window_seconds)"
+            )
+            return self._ended(key, RunState.LOST, Reason.NODE_RESTARTED, detail)
+        inputs = Inputs()
+        try:
+            if run.kill is None:
+                await self._inputs.gather(run, job.spec, inputs)
+            return await self._start_with(key, job, inputs)
+        finally:
+            inputs.discard()
+
+    async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
+        run = self._current(key)
+        note = self._journal.note(key)
+        needs_no_note = note is Note.STARTING or (note is None and was_claimed_along(run))
+        if run.kill is None and not needs_no_note:
+            try:
+                await self._journal.write(Note.STARTING, [key])
+            except StoreError as error:
+                raise NotStarted(error.message) from error
+            run = self._current(key)
+        if run.kill is not None:
+            detail = "the run was killed before the script started"
+            return self._ended(key, RunState.KILLED, run.kill.reason, detail)
+        request = msgspec.structs.replace(
+            _request(run, job, self._name, inputs),
+            secrets=self._inputs.secrets(run, job.spec),
+            files_bytes=job.spec.limits.files_bytes if self._replica.state.level >= 2 else None,
+            not_before=self._instant_of(run),
+        )
+        await self._launch(request)
+        return None
+
+    def _instant_of(self, run: Run) -> float:
+        """Return when the script may start, on this machine's monotonic clock."""
+        # In this order: who loses the processor between the readings is late by that, not early.
+        early_seconds = max(0.0, *self._early_seconds(run))
+        return self._clock.monotonic() + early_seconds
+
+    def _early_seconds(self, run: Run) -> tuple[float, float]:
+        """Return how long it is until the run is due, by the leader's time and by this machine's."""
+        by_leader = (run.due_at - self._leader_now()).total_seconds()
+        return by_leader, (run.due_at - self._clock.now()).total_seconds()
+
+    async def _wait_until_due(self, key: LogKey) -> Run:
+        """Return the run as it is just before it may start, or as soon as its end is asked for.
+
+        Raises NotStarted.
+        """
+        is_confirmed = False
+        while True:
+            run = self._current(key)
+            if run.kill is not None:
+                return run
+            by_leader, by_machine = self._early_seconds(run)
+            if by_leader > SET_BACK_SECONDS:
+                raise NotStarted("the clock was set back after the run was assigned to this node")
+            if by_machine > SET_BACK_SECONDS and by_leader < -SET_BACK_SECONDS:
+                behind_seconds = by_machine - by_leader
+                raise NotStarted(f"the node's clock is {behind_seconds:.0f} s behind the leader's")
+            # To the millisecond: clocks are not exact enough for steps much shorter.
+            wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
+            if wait_seconds > 0:
+                # In short steps: the clock or its offset may be corrected meanwhile.
+                await self._clock.sleep(min(wait_seconds, _LOOK_SECONDS))
+            elif not is_confirmed and _lateness_seconds(run, by_leader) > LATE_SECONDS:
+                is_confirmed = await self._ask_again()
+            else:
+                return run
+
+    async def _ask_again(self) -> bool:
+        """Catch up with what was agreed meanwhile; returns whether that worked."""
+        try:
+            await self._replica.barrier()
+        except CronCordError:  # no majority: nothing starts this late without its word
+            await self._clock.sleep(_RETRY_SECONDS)
+            return False
+        return True
+
+    def _current(self, key: LogKey) -> Run:
+        run = self._replica.state.open_runs.get(key.run_id)
+        if run is None or run.node != self._name or run.attempt != key.attempt:
+            raise AssignmentRevoked
+        return run
+
+    def _ended(self, key: LogKey, state: RunState, reason: Reason, detail: str) -> RunResult:
+        return unstarted(key, state, reason, self._leader_now(), detail)
+
+
+def _with_trusted_tags(job: Job) -> Job:
+    """Return the job without the tags that give it no secrets."""
+    spec = msgspec.structs.replace(job.spec, tags=job.trusted_tags)
+    return msgspec.structs.replace(job, spec=spec)
+
+
+def _lateness_seconds(run: Run, early_seconds: float) -> float:
+    """Return how long ago it should have started, given how long it is until it is due."""
+    claimed_late = (run.claimed_at or run.due_at) - run.due_at
+    return -early_seconds - max(0.0, claimed_late.total_seconds())
+
+
+def was_claimed_along(run: Run) -> bool:
+    """Whether a run that was due got its node and was claimed in one breath: it starts without a note."""
+    return run.claimed_at is not None and run.due_at <= run.claimed_at == run.assigned_at
+
+
+def head_start_seconds(run: Run) -> float:
+    """Return how long before its instant a run is made ready."""
+    # Not from `due_at`: a jitter or a delay moves that, and such a run is due alone.
+    given_ahead = run.nominal_time - (run.assigned_at or run.nominal_time)
+    is_one_of_many = given_ahead.total_seconds() > GIVEN_EARLY_SECONDS
+    return CROWD_HEAD_START_SECONDS if is_one_of_many else HEAD_START_SECONDS
+
+
+def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
+    spec = job.spec
+    return LaunchRequest(
+        key=LogKey(run.id, run.attempt),
+        script=spec.script.encode(errors="surrogateescape"),
+        environment=attempt_environment(run, job, node, inputs),
+        private_environment=inputs.private_environment,
+        masked=inputs.masked,
+        upstream_runs=inputs.upstream_runs,
+        upstream_files=inputs.upstream_files,
+        given_files=inputs.given_files,
+        working_directory=spec.working_directory,
+        user=spec.user,
+        needs_own_user=job.rights.needs_own_user,
+        timeout_seconds=spec.timeout_seconds,
+        kill_grace_seconds=spec.kill_grace_seconds,
+        log_bytes=min(spec.limits.log_bytes, spec.retention.bytes or spec.limits.log_bytes),
+        on_limit=spec.limits.on_limit,
+        memory_bytes=spec.limits.memory_bytes,
+        processes=spec.limits.processes,
+        open_files=spec.limits.open_files,
+        umask=int(spec.umask, 8),
+        nice=spec.nice,
+        ionice=spec.ionice,
+        cpu_percent=spec.limits.cpu_percent,
+    )

@@ -1,0 +1,1 @@
+"""Communication between members: the peer client, node reports and clock checks."""

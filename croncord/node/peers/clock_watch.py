@@ -1,0 +1,89 @@
+"""Asks other nodes for the time: the leader every few seconds, the other voters now and then.
+
+While this machine's clock is in question all are asked every second.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from datetime import datetime, timedelta
+from typing import Final
+
+from croncord.clock.cluster import ClockReading, ClusterClock
+from croncord.errors import CronCordError
+from croncord.node.peers.node_reports import NodeReports
+from croncord.state.port import Replica
+
+LOOK_SECONDS: Final = 1.0
+LEADER_SECONDS: Final = 5.0
+OTHERS_SECONDS: Final = 30.0
+ANSWER_SECONDS: Final = 2.0
+
+
+class ClockWatch:
+    """Compares this node's clock with the others'. One of these per node."""
+
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: Replica,
+        clock: ClusterClock,
+        book: NodeReports,
+        ask: Callable[[str], Awaitable[ClockReading]],
+    ) -> None:
+        """`ask` takes the address of a node. It raises NotFound for a release that tells no time."""
+        self._name = name
+        self._replica = replica
+        self._clock = clock
+        self._book = book
+        self._ask = ask
+        self._asked_at: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Ask for ever; cancel to stop."""
+        while True:
+            await self.look()
+            await self._clock.sleep(LOOK_SECONDS)
+
+    async def look(self) -> None:
+        """Ask those whose turn it is, and compare."""
+        status = self._replica.status()
+        others = {*status.members, status.leader or self._name} - {self._name}
+        now, in_question = self._clock.machine.boottime(), self._clock.is_overruled
+        due = [
+            name
+            for name in sorted(others)
+            if in_question
+            or now - self._asked_at.get(name, -OTHERS_SECONDS)
+            >= (LEADER_SECONDS if name == status.leader else OTHERS_SECONDS)
+        ]
+        await asyncio.gather(*(self._ask_one(name) for name in due))
+        self._clock.compare(others)
+
+    async def _ask_one(self, name: str) -> None:
+        node = self._replica.state.nodes.get(name)
+        if node is None:
+            return
+        asked_at = self._asked_at[name] = self._clock.machine.boottime()
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                reading = await self._ask(node.http)
+        except (CronCordError, TimeoutError):
+            return  # what it said before goes on to count; it is asked again
+        answered_at = self._clock.machine.boottime()
+        self._clock.note(name, reading, asked_at=asked_at, answered_at=answered_at)
+
+    def leader_now(self) -> datetime:
+        """Return the time that counts on the leader."""
+        return self._clock.machine.now() - timedelta(milliseconds=self.ahead_of_leader_ms())
+
+    def ahead_of_leader_ms(self) -> int:
+        """Return how much this machine's clock is ahead of the time that counts on the leader."""
+        leader = self._replica.status().leader
+        if leader == self._name or leader is None:
+            leaders = self._clock.now()
+        elif (told := self._clock.time_of(leader)) is not None:
+            leaders = told
+        else:  # an older release measures for us
+            return self._book.offsets_ms().get(self._name, 0)
+        return round((self._clock.machine.now() - leaders).total_seconds() * 1000)

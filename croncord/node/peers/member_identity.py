@@ -1,0 +1,90 @@
+"""Binds a member's name to one process, and reports the copies that this member has refused."""
+
+import logging
+import os
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from croncord.clock import Clock, to_milliseconds
+from croncord.domain.health import HealthCheck
+from croncord.domain.model import Node
+from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
+from croncord.state.envelope import REQUEST_ID_BYTES
+from croncord.state.port import Replica
+from croncord.state.worker_commands import TakeIdentity
+
+log = logging.getLogger(__name__)
+
+PERIOD_SECONDS: Final = 0.5
+REPORTED_SECONDS: Final = 3600.0
+"""How long a refused copy is reported. It exits within seconds, usually before an admin looks."""
+
+
+class MemberIdentity:
+    """Takes the node's identity once per process, and never takes it back."""
+
+    def __init__(self, *, name: str, instance: str, replica: Replica, clock: Clock) -> None:
+        """`instance` identifies this process; see `croncord.node.host.instance`."""
+        self._name = name
+        self._instance = instance
+        self._replica = replica
+        self._clock = clock
+
+    async def run(self, on_superseded: Callable[[DuplicateMember], None]) -> None:
+        """Take the identity, and watch it until another process takes it."""
+        await self._take()
+        while True:
+            me = self._own_record()
+            if me is not None and me.instance not in ("", self._instance):
+                on_superseded(DuplicateMember.of(self._name, me.raft))
+                return
+            await self._clock.sleep(PERIOD_SECONDS)
+
+    async def _take(self) -> None:
+        # One request id for all attempts: a repeat must not undo a takeover by another process.
+        request_id = os.urandom(REQUEST_ID_BYTES)
+        while True:
+            try:
+                if await self._try_to_take(request_id):
+                    return
+            except (NoLeader, OutcomeUnknown) as error:
+                log.debug("cannot register this process with the cluster yet: %s", error)
+            else:
+                await self._clock.sleep(PERIOD_SECONDS)
+
+    async def _try_to_take(self, request_id: bytes) -> bool:
+        """Return False if the cluster feature level is too low or this node is not registered yet."""
+        if self._replica.state.level < TakeIdentity.needs_level:
+            return False
+        await self._replica.barrier()
+        me = self._own_record()
+        if me is None:
+            return False
+        if me.instance != self._instance:
+            command = TakeIdentity(
+                at=to_milliseconds(self._clock.now()),
+                by=f"node:{self._name}",
+                name=self._name,
+                instance=self._instance,
+            )
+            await self._replica.propose(command, request_id=request_id)
+        return True
+
+    def _own_record(self) -> Node | None:
+        """Return this member's record, unless the name belongs to another disk or to a worker."""
+        me = self._replica.state.nodes.get(self._name)
+        if me is None or me.role == "worker" or me.disk != self._replica.status().disk:
+            return None
+        return me
+
+    def checks(self) -> Iterator[HealthCheck]:
+        """Yield a warning for each member of which this node has recently refused a copy."""
+        for name, copy in sorted(self._replica.status().refused_copies.items()):
+            if copy.seconds <= REPORTED_SECONDS:
+                yield HealthCheck(
+                    "duplicate-node",
+                    "warning",
+                    f"refused a second process running as {name} from {copy.origin}",
+                    f"That host has a copy of the data directory of {name}. Stop CronCord there, empty the data "
+                    "directory and join with a new name. This warning ends an hour after the last refusal.",
+                )

@@ -1,0 +1,408 @@
+"""Writes the directory of an attempt: the script and the order for its shim.
+
+The order is JSON: `run_id`, `attempt`, `prepared_ms`, `argv`, `script` (its path), `script_sha256`,
+`environment` (all of it), `directory`, `directory_is_wanted` (false: the home directory, which may
+be missing), `user`, `uid`, `gid`, `groups` (null: no change), `timeout_seconds`,
+`kill_grace_seconds`, `log_bytes`, `on_limit`, `memory_bytes`, `processes`, `open_files` (null: no
+limit), `umask`, `nice`, `ionice`, `cpu_percent` (null: no limit), `not_before` (seconds on the
+machine's monotonic clock), `files` (the directory whose files are kept, null for none),
+`files_bytes` (so much of them), `has_secrets`, `group` (null: none; else the directories of its control group, see
+`croncord.node.shim.cgroup`).
+"""
+
+# Plain paths on the way to a start: pathlib takes longer for them than the kernel for the files.
+# ruff: noqa: PTH101, PTH102, PTH104
+
+import contextlib
+import errno
+import json
+import os
+import posixpath
+import pwd
+import shlex
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.process.script import prepare_script
+from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
+from croncord.node.shim import rundir
+from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
+from croncord.node.shim.rundir import StartRefused
+from croncord.protocol.log_frames import END, encode_frame
+from croncord.protocol.ports import LaunchRequest, LogKey
+
+_FALLBACK_HOME: Final = "/"
+_FALLBACK_SHELL: Final = "/bin/sh"
+_NO_SHELLS = frozenset({"", "/usr/sbin/nologin", "/sbin/nologin", "/bin/false", "/usr/bin/false"})
+
+
+class Account(NamedTuple):
+    """A user of this machine."""
+
+    name: str
+    home: str
+    shell: str
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+    is_other: bool
+    """Whether the script's process has to change its user."""
+
+
+def find_account(user: str) -> Account:
+    """Return the account of that name, of this program's own user when it is empty.
+
+    May ask a directory service: not for the event loop's thread. Raises StartRefused when there is
+    no such user, or when this program may not start anything as another user.
+    """
+    own_uid = os.geteuid()
+    try:
+        entry = pwd.getpwnam(user) if user else pwd.getpwuid(own_uid)
+    except KeyError:
+        if user:
+            raise StartRefused(f"the user {user} does not exist on this node") from None
+        # A container may run under a number that has no name.
+        own = str(own_uid)
+        return Account(own, _FALLBACK_HOME, _FALLBACK_SHELL, own_uid, os.getegid(), (), False)
+    is_other = entry.pw_uid != own_uid
+    if is_other and own_uid != 0:
+        raise StartRefused(
+            f"CronCord is not running as root on this node, so it cannot run a script as {user}"
+        )
+    return Account(
+        name=entry.pw_name,
+        home=entry.pw_dir or _FALLBACK_HOME,
+        shell=_FALLBACK_SHELL if entry.pw_shell in _NO_SHELLS else entry.pw_shell,
+        uid=entry.pw_uid,
+        gid=entry.pw_gid,
+        groups=tuple(os.getgrouplist(entry.pw_name, entry.pw_gid)) if is_other else (),
+        is_other=is_other,
+    )
+
+
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+LANG = "C.UTF-8"
+UNBUFFERED: Final = "PYTHONUNBUFFERED"
+"""Python scripts that find it print at once. Without, they hold their output back until they end."""
+
+_DRAFT_PREFIX = ".new-"
+
+
+def directory_name(key: LogKey) -> str:
+    """Name of the directory of an attempt."""
+    return f"{key.run_id}.{key.attempt}"
+
+
+def key_of(name: str) -> LogKey | None:
+    """Return the attempt a directory is of, None for any other name."""
+    run_id, _, attempt = name.rpartition(".")
+    if not run_id or run_id.startswith(".") or not attempt.isdigit():
+        return None
+    return LogKey(run_id, int(attempt))
+
+
+class _Homes(NamedTuple):
+    """Where a user who cannot come to the data directory finds things; empty for all others."""
+
+    script: str = ""
+    files: str = ""
+    """Not beside the script: where its user may rename things, this program changes no owners."""
+
+
+class Draft(NamedTuple):
+    """The directory of an attempt and the order in it, as they will be once `write` has made them."""
+
+    directory: str
+    order: dict[str, Any]
+    request: LaunchRequest
+    account: Account
+    script: bytes
+    homes: _Homes
+
+
+def draw_up(
+    runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
+) -> Draft:
+    """Settle everything the shim needs, so that it can be asked for before that is written.
+
+    Blocks. Raises StartRefused when this machine cannot run the script, OSError.
+    """
+    if request.cpu_percent is not None and not groups.holds_cpu:
+        raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
+    account = find_account(request.user)
+    if request.needs_own_user and not (account.is_other and account.uid):
+        raise StartRefused(
+            f"{account.name} is root or the daemon's user on this node, and the job was saved with "
+            "a grant that does not name that user. Set another `user`, or ask an admin to add it "
+            "to the grant's `run_as` and save the job again."
+        )
+    prepared = prepare_script(request.script)
+    name = directory_name(request.key)
+    directory = f"{runs}/{name}"
+    homes = _homes(runs, directory, account, request)
+    script = f"{homes.script or directory}/{rundir.SCRIPT}"
+    files = {it: f"{homes.files or directory}/{path}" for it, path in _named_files(request).items()}
+    environment = _environment(request, account) | files
+    home = environment["HOME"]
+    order = {
+        "run_id": request.key.run_id,
+        "attempt": request.key.attempt,
+        "prepared_ms": prepared_ms,
+        "argv": [*prepared.command, script],
+        "script": script,
+        "script_sha256": prepared.sha256,
+        "environment": environment,
+        "directory": _working_directory(request.working_directory, home),
+        "directory_is_wanted": bool(request.working_directory),
+        "user": account.name,
+        "uid": account.uid if account.is_other else None,
+        "gid": account.gid if account.is_other else None,
+        "groups": list(account.groups) if account.is_other else None,
+        "timeout_seconds": request.timeout_seconds,
+        "kill_grace_seconds": request.kill_grace_seconds,
+        "log_bytes": request.log_bytes,
+        "on_limit": request.on_limit,
+        "memory_bytes": request.memory_bytes,
+        "processes": request.processes,
+        "open_files": request.open_files,
+        "umask": request.umask,
+        "nice": request.nice,
+        "ionice": request.ionice,
+        "cpu_percent": request.cpu_percent,
+        "not_before": request.not_before,
+        "files": files.get("CRONCORD_FILES"),
+        "files_bytes": request.files_bytes,
+        "has_secrets": request.has_secrets,
+        "group": groups.places(name, _roles(request)),
+    }
+    return Draft(directory, order, request, account, prepared.content, homes)
+
+
+def write(draft: Draft) -> None:
+    """Write it; the directory gets its name when it is complete. Blocks. Raises OSError."""
+    try:
+        _write_outside(draft)
+        try:
+            _write_directory(draft)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            _write_directory(draft)  # a disk that hiccuped once costs no run
+    except OSError:
+        for home in filter(None, draft.homes):
+            _remove_tree(Path(home))
+        raise
+
+
+def _write_outside(draft: Draft) -> None:
+    homes, account = draft.homes, draft.account
+    if homes.script:
+        _place_script(homes.script, account, draft.script)
+        os.chown(homes.script, account.uid, account.gid)
+    if homes.files:
+        _let_pass(homes.files, account)
+        _place_files(homes.files, account, draft.request)
+
+
+def _write_directory(draft: Draft) -> None:
+    request, account = draft.request, draft.account
+    here = _fresh(posixpath.dirname(draft.directory), request.key)
+    _write(f"{here}/{rundir.ORDER}", json.dumps(draft.order).encode(), 0o600)
+    if request.secrets:
+        _write(f"{here}/{rundir.SECRETS}", json.dumps(dict(request.secrets)).encode(), 0o600)
+    if request.masked:
+        masked = {"values": request.masked, "variables": dict(request.private_environment)}
+        _write(f"{here}/{rundir.MASKED}", json.dumps(masked).encode(), 0o600)
+    if draft.homes.script:  # the bytes that ran stay here too
+        _write(f"{here}/{rundir.SCRIPT}", draft.script, 0o500)
+    else:
+        _let_pass(here, account)
+        _place_script(here, account, draft.script)
+        _place_files(here, account, request)
+    os.rename(here, draft.directory)
+
+
+def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
+    """Return the control group that the shim of this order may be born in; empty for none.
+
+    When a limit is broken the kernel ends a whole group: then the shim has to be outside.
+    """
+    places: dict[str, str] | None = order["group"]
+    return places[MEMBERS] if places and not _roles(request) else ""
+
+
+def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: int) -> Path:
+    """Write the directory of an attempt that ended without a shim. Blocks. Raises OSError."""
+    directory = runs / directory_name(key)
+    if not directory.exists():
+        draft = Path(_fresh(runs, key))
+        order = {"run_id": key.run_id, "attempt": key.attempt, "prepared_ms": prepared_ms}
+        _write(draft / rundir.ORDER, json.dumps(order).encode(), 0o600)
+        rundir.take(str(draft), {})
+        draft.rename(directory)
+    for name in (rundir.SECRETS, rundir.MASKED):
+        (directory / name).unlink(missing_ok=True)
+    text = json.dumps(result).encode()
+    _write(directory / rundir.SPOOL, encode_frame(END, text, 0), 0o600)
+    _write(directory / rundir.RESULT, text, 0o600)
+    return directory
+
+
+def new_files_directory(runs: Path, key: LogKey, name: str) -> Path:
+    """Return a new directory for files that an attempt is to find; a restart removes it.
+
+    `name` is what it will be called in the attempt's own directory.
+    """
+    place = runs / f"{_DRAFT_PREFIX}{name}-{directory_name(key)}"
+    shutil.rmtree(place, ignore_errors=True)
+    place.mkdir(mode=0o700)
+    return place
+
+
+def remove_directory(directory: Path) -> None:
+    """Remove all that was kept of an attempt. Blocks."""
+    order = rundir.read_json(str(directory), rundir.ORDER) or {}
+    places = (order.get("script"), order.get("files"))
+    for path in {directory, *(Path(place).parent for place in places if place)}:
+        _remove_tree(path)
+
+
+def _remove_tree(path: Path) -> None:
+    """Remove a directory with what a script made in it: closed ones, and as deep as it likes."""
+    with contextlib.suppress(RecursionError):
+        shutil.rmtree(path, ignore_errors=True)
+    if path.exists():
+        if os.geteuid():
+            subprocess.run(["/bin/chmod", "-R", "u+rwX", path], check=False)  # noqa: S603
+        subprocess.run(["/bin/rm", "-rf", path], check=False)  # noqa: S603
+
+
+def remove_drafts(runs: Path) -> None:
+    """Remove what an earlier life began to write and did not finish. Blocks."""
+    for draft in runs.glob(f"{_DRAFT_PREFIX}*"):
+        shutil.rmtree(draft, ignore_errors=True)
+
+
+def _roles(request: LaunchRequest) -> list[str]:
+    """Return which limits a control group should hold."""
+    wanted = {
+        MEMORY: request.memory_bytes,
+        PROCESSES: request.processes,
+        CPU: request.cpu_percent,
+    }
+    return [role for role, limit in wanted.items() if limit is not None]
+
+
+def _fresh(runs: str | Path, key: LogKey) -> str:
+    draft = f"{runs}/{_DRAFT_PREFIX}{directory_name(key)}"
+    try:
+        os.mkdir(draft, 0o700)
+    except FileExistsError:
+        shutil.rmtree(draft)
+        os.mkdir(draft, 0o700)
+    return draft
+
+
+def _write(path: str | Path, content: bytes, mode: int) -> None:
+    descriptor = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, mode)
+    try:
+        while content:
+            content = content[os.write(descriptor, content) :]
+    finally:
+        os.close(descriptor)
+
+
+def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest) -> _Homes:
+    if not account.is_other or _is_open_to_all(runs):
+        return _Homes()
+    place = next(filter(_is_open_to_all, usable_temp_dirs(SHARED_MEMORY)), None)
+    if place is None:
+        closed = (str(path) for path in (runs, *runs.parents) if not _lets_pass(path))
+        raise StartRefused(
+            f"cannot store the script where the user {account.name} can read it: the user cannot access the data directory, "
+            "and no writable temporary directory has free space; "
+            f"free up space in /tmp, or run: chmod o+x {shlex.join(closed)}"
+        )
+    prefix = f"croncord-{posixpath.basename(directory)}-"
+    outside = partial(tempfile.mkdtemp, prefix=prefix, dir=place)
+    return _Homes(outside(), "" if request.files_bytes is None else outside())
+
+
+def _let_pass(directory: str, account: Account) -> None:
+    if account.is_other:
+        os.chmod(directory, 0o711)  # noqa: S103  what lies in it is that user's alone
+
+
+def _place_script(here: str, account: Account, content: bytes) -> None:
+    _write(script := f"{here}/{rundir.SCRIPT}", content, 0o500)
+    if account.is_other:
+        os.chown(script, account.uid, account.gid)
+
+
+def _named_files(request: LaunchRequest) -> dict[str, str]:
+    """Return the variables that name files, with their paths below the place of them all."""
+    if request.files_bytes is None:
+        return {}
+    told = {"CRONCORD_FILES": rundir.FILES}
+    if request.upstream_files:
+        told["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
+    if request.upstream_runs:
+        told["CRONCORD_UPSTREAM_RUNS"] = rundir.UPSTREAM_RUNS
+    if request.given_files:
+        for file in request.given_files.glob("*/*"):
+            told[file.parent.name] = f"{rundir.GIVEN}/{file.parent.name}/{file.name}"
+    return told
+
+
+def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
+    if request.files_bytes is None:
+        return
+    os.mkdir(f"{here}/{rundir.FILES}", 0o700)
+    if request.upstream_runs:
+        _write(runs := f"{here}/{rundir.UPSTREAM_RUNS}", request.upstream_runs, 0o400)
+        if account.is_other:
+            os.chown(runs, account.uid, account.gid)
+    found = {rundir.UPSTREAM: request.upstream_files, rundir.GIVEN: request.given_files}
+    for name, source in found.items():
+        if source:
+            shutil.move(source, Path(here, name))
+    if account.is_other:
+        for name in (rundir.FILES, *filter(found.get, found)):
+            for path in (*Path(here, name).rglob("*"), Path(here, name)):
+                os.chown(path, account.uid, account.gid)
+
+
+def _is_open_to_all(directory: Path) -> bool:
+    return all(map(_lets_pass, (directory, *directory.parents)))
+
+
+def _lets_pass(directory: Path) -> bool:
+    return bool(directory.stat().st_mode & 0o001)
+
+
+def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
+    return {
+        "PATH": PATH,
+        "HOME": account.home,
+        "SHELL": account.shell,
+        "LOGNAME": account.name,
+        "USER": account.name,
+        "LANG": LANG,
+        UNBUFFERED: os.environ.get(UNBUFFERED, "1"),
+        **request.environment,
+        # The marks by which every process of the run is found again: not for jobs to change.
+        "CRONCORD_RUN_ID": request.key.run_id,
+        "CRONCORD_ATTEMPT": str(request.key.attempt),
+    }
+
+
+def _working_directory(wanted: str, home: str) -> str:
+    if wanted == "~" or wanted.startswith("~/"):
+        wanted = wanted[2:]
+    return posixpath.join(home, wanted) if wanted else home

@@ -1,0 +1,220 @@
+"""Has a shim started for a run: the compiled one for most scripts, `croncord.node.shim.supervisor` for all others.
+
+The compiled one starts what needs no preparation but another user, directory and umask. Where it was not
+built, or fails on this machine in any way, the node logs why and scripts get the other.
+"""
+
+import asyncio
+import contextlib
+import fcntl
+import importlib.util
+import itertools
+import logging
+import marshal
+import os
+import pkgutil
+import platform
+import subprocess
+import sys
+import tempfile
+import zipfile
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import IO, Any, Final
+
+from croncord.node import shim
+from croncord.node.process.forker import Declined, Forker, Meta
+from croncord.node.shim.spawn import is_plain
+
+log = logging.getLogger(__name__)
+
+PROGRAM: Final = Path(__file__).parents[1] / "compiled" / f"zygote-{platform.machine()}"
+"""Made by setup.py."""
+REQUEST_BYTES: Final = 60_000
+"""A larger environment is read from the order."""
+
+Answer = Callable[[], Awaitable[Meta | None]]
+"""Waits until a shim has started its script, see `Forker.answer`."""
+
+_ZYGOTE: Final = Path(shim.__file__).with_name("zygote.py")
+_USAGE_STATUS = 2
+_GROUPS_MAX = 256
+
+
+class Launcher:
+    """Keeps the processes that fork shims."""
+
+    def __init__(self, python: str = sys.executable, directory: Path | None = None) -> None:
+        """`directory` takes the nameless file with the shim's code; None: the temporary directory."""
+        self._directory = directory
+        self._logged: set[str] = set()
+        self._forker = Forker([python, "-I", "-S", "-X", "utf8", str(_ZYGOTE)])
+        self._compiled: Forker | None = None
+        self._code: IO[bytes] | None = None
+        self._latches = itertools.count()
+
+    @property
+    def pid(self) -> int:
+        """Pid of the process that most shims are forked from; 0 when there is none."""
+        return (self._compiled.pid if self._compiled else 0) or self._forker.pid
+
+    async def start(self) -> None:
+        """Start them, and log which shim is in use."""
+        await self._forker.start()
+        if not PROGRAM.exists():
+            log.info(
+                "using the Python shim (run supervisor) because the compiled shim was not built for this platform"
+            )
+            return
+        try:
+            await self._start_compiled()
+        except (OSError, ImportError) as error:
+            log.warning(
+                "using the Python shim (run supervisor) because the compiled shim cannot be used: %s",
+                error,
+            )
+        else:
+            log.info(
+                "using the compiled shim (run supervisor); jobs with secrets or limits use the Python shim instead"
+            )
+
+    async def _start_compiled(self) -> None:
+        # Not that of a virtual environment, which an upgrade may remove.
+        python = getattr(sys, "_base_executable", sys.executable)
+        await asyncio.to_thread(_check_programs, python)
+        self._code = await asyncio.to_thread(_shim_code, self._directory)
+        code = self._code.fileno()
+        compiled = Forker([str(PROGRAM), str(code), python], [code], is_optional=True)
+        await compiled.start()
+        self._compiled = compiled
+
+    def _log_fallback(self, reason: str) -> None:
+        """Log each reason once: most of them hold for every run on this machine."""
+        if reason not in self._logged:
+            self._logged.add(reason)
+            log.warning(
+                "the compiled shim (run supervisor) failed, so the affected runs use the Python shim: %s",
+                reason,
+            )
+
+    def ask(self, directory: str, cgroup: str = "") -> Answer:
+        """Ask for a shim of Python, from the thread that wrote its directory."""
+        return partial(self._forker.answer, self._forker.ask(directory, cgroup))
+
+    @contextlib.contextmanager
+    def ask_ahead(
+        self, directory: str, cgroup: str, plan: Sequence[str]
+    ) -> Iterator[Answer | None]:
+        """Have a compiled shim forked while its directory is written; None when there can be none.
+
+        It looks for the directory once this is left, or this program is gone: it waits for the lock on one
+        byte of the file with the code, its latch. Await the answer also when the writing failed.
+        """
+        compiled, code, latch = self._compiled, self._code, next(self._latches)
+        if not plan or compiled is None or code is None or compiled.has_given_up:
+            yield None
+            return
+        try:
+            fcntl.lockf(code, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, latch)
+        except OSError as error:
+            self._log_fallback(f"the data directory does not support file locks ({error.strerror})")
+            yield None
+            return
+
+        async def answer() -> Meta | None:
+            try:
+                return await compiled.answer(number)
+            except Declined as error:
+                if not compiled.has_given_up:  # which was logged
+                    where = " into a cgroup" if cgroup else ""
+                    self._log_fallback(f"fork{where} failed ({error})")
+            return await self.ask(directory, cgroup)()
+
+        try:
+            number = compiled.ask(directory, cgroup, str(latch), *plan)
+            yield answer
+        finally:
+            if not code.closed:
+                fcntl.lockf(code, fcntl.LOCK_UN, 1, latch)
+
+    async def stop(self) -> None:
+        """End them; shims and scripts go on."""
+        await self._forker.stop()
+        compiled, self._compiled = self._compiled, None
+        if compiled is not None:
+            await compiled.stop()
+        if self._code is not None:
+            self._code.close()
+
+
+def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:
+    """Return an order as the compiled shim reads it; empty when that cannot do it."""
+    if has_secrets or not is_plain(order | {"uid": None}):
+        return ()
+    head_bytes = order["log_bytes"]
+    if order["on_limit"] != "kill":
+        head_bytes -= head_bytes // 2
+    timeout_seconds = -1 if order["timeout_seconds"] is None else order["timeout_seconds"]
+    account = (-1, -1) if order["uid"] is None else (order["uid"], order["gid"], *order["groups"])
+    numbers = (order["not_before"], timeout_seconds, head_bytes, order["umask"], len(order["argv"]))
+    plan = (
+        order["directory"],
+        order["script"],
+        " ".join(map(str, (*numbers, *account))),
+        *order["argv"],
+        "",
+        *(f"{name}={value}" for name, value in order["environment"].items()),
+    )
+    return plan if _can_be_sent(plan, order["environment"]) and len(account) < _GROUPS_MAX else ()
+
+
+def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
+    """Whether it fits, and has nothing that the other shim has to explain."""
+    text = "".join(plan)
+    if "" in environment or "=" in "".join(environment) or "\0" in text:
+        return False
+    try:
+        size = len(text.encode(errors="surrogateescape")) + len(plan)
+    except UnicodeEncodeError:
+        return False
+    return size <= REQUEST_BYTES
+
+
+def _check_programs(python: str) -> None:
+    """Raise OSError unless the compiled shim runs here, and can become that Python."""
+    status = subprocess.run([PROGRAM], check=False).returncode  # noqa: S603
+    if status != _USAGE_STATUS:
+        raise OSError(f"{PROGRAM} exited with code {status}")
+    if not os.access(python, os.X_OK):
+        raise OSError(f"{python} cannot be executed")
+
+
+def _shim_code(directory: Path | None) -> IO[bytes]:
+    """Return a nameless file with the modules of a shim, which Python can run. Raises OSError."""
+    with contextlib.ExitStack() as on_failure:
+        file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
+        _write_archive(file)
+        # A shim opens it by this path, which some file systems refuse for a file without a name.
+        os.close(os.open(f"/proc/self/fd/{file.fileno()}", os.O_RDONLY))
+        on_failure.pop_all()
+    return file
+
+
+def _write_archive(file: IO[bytes]) -> None:
+    names = ["croncord", "croncord.node", shim.__name__, "croncord.protocol"]
+    names += ["croncord.protocol.log_frames", "croncord.protocol.script_outputs"]
+    names += [module.name for module in pkgutil.iter_modules(shim.__path__, f"{shim.__name__}.")]
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("__main__.py", "from croncord.node.shim.takeover import main\nmain()\n")
+        for name in names:
+            module = importlib.util.find_spec(name)
+            assert module is not None
+            path = name.replace(".", "/") + (
+                "/__init__" if module.submodule_search_locations else ""
+            )
+            code = module.loader.get_code(name)  # type: ignore[union-attr]
+            # The format of a .pyc file; the zeros say that there is no source to compare with.
+            content = importlib.util.MAGIC_NUMBER + bytes(12) + marshal.dumps(code)
+            archive.writestr(f"{path}.pyc", content)
+    file.flush()

@@ -1,0 +1,324 @@
+"""Starts scripts and follows them: the port `Runner` over zygote, shims and run directories.
+
+A directory `RUNS/<run id>.<attempt>` is everything that is known of an attempt; a daemon that comes
+back finds its attempts there. See `croncord.node.shim.rundir` for what lies in one.
+"""
+
+import asyncio
+import contextlib
+import logging
+import shutil
+import sys
+from collections.abc import Coroutine, Iterable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from croncord.clock import Clock
+from croncord.domain.runs.record import Run, milliseconds
+from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.node.pace import Pace
+from croncord.node.process import launch_spec, upstream_artifacts
+from croncord.node.process.burst import Crowd
+from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.process.forker import Meta
+from croncord.node.process.launcher import Answer, Launcher, plan_of
+from croncord.node.process.orphaned_attempt import plain_result
+from croncord.node.process.supervision import Supervision, process_end
+from croncord.node.shim import rundir
+from croncord.node.shim.rundir import StartRefused
+from croncord.protocol.artifacts import StoredFiles
+from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
+
+log = logging.getLogger(__name__)
+
+PROGRESS_MAX: Final = 200
+"""Of so many runs progress is reported while they run: the table of it goes to every node."""
+
+STOPPED_LOOK_SECONDS: Final = 1.0
+"""How often shims are looked after: a script may stop its own."""
+
+BEGINNING_SECONDS: Final = 0.003
+"""So long a script is left alone: the daemon was woken on its processor, and would take that from it."""
+
+_WAKE_SECONDS = 0.2
+
+
+class _Attempt(NamedTuple):
+    """What the runner holds of one attempt until it is forgotten."""
+
+    supervision: Supervision
+    launched: asyncio.Event
+    end: asyncio.Task[ProcessEnd]
+
+
+class ProcessRunner:
+    """Runs scripts on this machine. `runs` is a directory of its own.
+
+    `groups` is where their control groups are made.
+    """
+
+    def __init__(
+        self,
+        runs: Path,
+        logs: ScriptOutputs,
+        clock: Clock,
+        *,
+        groups: CgroupRoot = NO_GROUPS,
+        python: str = sys.executable,
+    ) -> None:
+        self._runs = runs
+        self._logs = logs
+        self._clock = clock
+        self._groups = groups
+        self._forker = Launcher(python, runs)
+        self._attempts: dict[LogKey, _Attempt] = {}
+        self._crowd = Crowd(0.0)
+        self._pace = Pace()
+        self._watch: asyncio.Task[None] | None = None
+
+    def in_hand(self) -> list[LogKey]:
+        """Return the attempts that were not forgotten yet, those of an earlier life too."""
+        names = [path.name for path in self._runs.iterdir()] if self._runs.is_dir() else []
+        return [key for key in map(launch_spec.key_of, names) if key is not None]
+
+    @property
+    def running(self) -> int:
+        """How many attempts have not ended."""
+        return sum(1 for attempt in self._attempts.values() if not attempt.end.done())
+
+    @property
+    def zygote_pid(self) -> int:
+        """Pid of the process that most shims are forked from; 0 when there is none."""
+        return self._forker.pid
+
+    def progress(self) -> dict[str, float]:
+        """Return what running scripts told as `::progress`, in percent by run id."""
+        told: dict[str, float] = {}
+        for key, attempt in self._attempts.items():
+            percent = attempt.supervision.progress
+            if percent is not None and not attempt.end.done():
+                told[key.run_id] = percent
+                if len(told) >= PROGRESS_MAX:
+                    break
+        return told
+
+    def script_seconds(self) -> dict[str, float]:
+        """Return for how long each running script has run, by run id."""
+        return {
+            key.run_id: seconds
+            for key, attempt in self._attempts.items()
+            if attempt.launched.is_set() and not attempt.end.done()
+            if (seconds := attempt.supervision.shim.script_seconds()) is not None
+        }
+
+    async def start(self) -> list[LogKey]:
+        """Start the zygote; adopt the attempts of an earlier life and return them."""
+        keys = await asyncio.to_thread(self._survey)
+        await self._forker.start()
+        if not self._groups.is_used:
+            log.info("runs will not use cgroups: %s", self._groups.lacking)
+        self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
+        for key in keys:
+            supervision, launched = self._supervision(key), asyncio.Event()
+            launched.set()
+            self._admit(supervision, launched, supervision.see_through())
+        return keys
+
+    async def launch(self, request: LaunchRequest) -> None:
+        """Start a script; returns when it runs, or when `wait` will say why not."""
+        attempt = self._attempts.get(request.key)
+        if attempt is None:
+            supervision, launched = self._supervision(request.key), asyncio.Event()
+            story = self._run(request, supervision, launched)
+            attempt = self._admit(supervision, launched, story)
+        await attempt.launched.wait()
+
+    async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
+        """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
+        place = launch_spec.new_files_directory(self._runs, key, rundir.UPSTREAM)
+        try:
+            return await upstream_artifacts.download(self._logs, before, place)
+        except (CronCordError, OSError):
+            await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
+            raise
+
+    async def fetch_given(self, key: LogKey, run: Run) -> Path:
+        """Return a new directory for that attempt, with the files that its run was started with.
+
+        Each lies in a directory of its parameter. Raises CronCordError, OSError.
+        """
+        place = launch_spec.new_files_directory(self._runs, key, rundir.GIVEN)
+        if (given := run.given) is not None:
+            kept = LogKey(given.run, 0)
+            stored = StoredFiles(self._logs, kept, given.files, given.replicas)
+            listing = await stored.listing()
+            # A workflow step shares the stored files of the first step, but may declare only some.
+            names = [it.name for it in listing.files if it.name.partition("/")[0] in given.names]
+            await stored.save(place, listing, {name: name for name in names})
+        return place
+
+    async def wait(self, key: LogKey) -> ProcessEnd:
+        """Return how the attempt ended. Raises NotFound for one that is not known."""
+        return await asyncio.shield(self._known(key).end)
+
+    def is_alive(self, key: LogKey) -> bool:
+        """Whether what watches over the script lives, so that it runs."""
+        attempt = self._attempts.get(key)
+        return attempt is not None and attempt.supervision.shim.process() is not None
+
+    async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
+        """TERM to the whole tree, KILL after the grace; returns when TERM was sent.
+
+        Does nothing when the attempt has ended. Raises NotFound for one that is not known.
+        """
+        attempt = self._known(key)
+        shim = attempt.supervision.shim
+        # One that waits for the instant of its script listens already.
+        while not attempt.launched.is_set() and (shim.wake() is None or await shim.link() is None):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_WAKE_SECONDS):
+                    await attempt.launched.wait()
+        if not attempt.end.done():
+            await shim.kill(grace_seconds)
+
+    async def forget(self, *keys: LogKey) -> None:
+        """Remove the directories of ended attempts. Raises Conflict when one still runs."""
+        running = [key for key in keys if self._is_running(key)]
+        ended = [key for key in keys if key not in running]
+        for key in ended:
+            self._attempts.pop(key, None)
+        await asyncio.to_thread(self._remove, ended)
+        if running:
+            raise Conflict(
+                f"these runs have not finished: {', '.join(map(launch_spec.directory_name, running))}"
+            )
+
+    def _is_running(self, key: LogKey) -> bool:
+        attempt = self._attempts.get(key)
+        return attempt is not None and not attempt.end.done()
+
+    async def stop(self) -> None:
+        """Let go of everything; running scripts go on under their shims."""
+        tasks: list[asyncio.Task[Any]] = [attempt.end for attempt in self._attempts.values()]
+        if self._watch is not None:
+            tasks.append(self._watch)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._attempts.clear()
+        await self._forker.stop()
+        await asyncio.to_thread(self._groups.close)
+
+    def _admit(
+        self,
+        supervision: Supervision,
+        launched: asyncio.Event,
+        story: Coroutine[Any, Any, ProcessEnd],
+    ) -> _Attempt:
+        end = asyncio.create_task(story)
+        end.add_done_callback(lambda _: supervision.close())
+        attempt = self._attempts[supervision.key] = _Attempt(supervision, launched, end)
+        return attempt
+
+    async def _run(
+        self, request: LaunchRequest, supervision: Supervision, launched: asyncio.Event
+    ) -> ProcessEnd:
+        now_ms = milliseconds(self._clock.now())
+        crowd = self._crowd = self._crowd.joined_by(request.not_before)
+        try:
+            try:
+                ordering = partial(self._order, request, now_ms, supervision)
+                answer = await self._pace.to_thread(ordering)
+                supervision.shim.meta = await answer()
+            finally:
+                launched.set()
+                crowd.note_start()
+        except (StartRefused, OSError) as error:
+            reason = (
+                error
+                if isinstance(error, StartRefused)
+                else f"cannot prepare the run directory: {error}"
+            )
+            result = plain_result("start_failed", str(reason), now_ms)
+            try:
+                await asyncio.to_thread(
+                    launch_spec.write_end, self._runs, request.key, result, now_ms
+                )
+            except OSError:  # no room even for that: it is told all the same
+                return process_end(request.key, result)
+        await asyncio.sleep(BEGINNING_SECONDS)
+        await crowd.all_started()
+        await self._pace.turn()
+        return await supervision.see_through()
+
+    def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        """Write its directory and ask for its shim, without a way through the loop in between."""
+        draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
+        cgroup = launch_spec.cgroup_path(request, draft.order)
+        plan = plan_of(draft.order, has_secrets=request.has_secrets)
+        with self._forker.ask_ahead(draft.directory, cgroup, plan) as early:
+            try:
+                launch_spec.write(draft)
+                supervision.order = draft.order
+                supervision.open_spool()
+            except OSError as error:
+                if early is None:
+                    raise
+                return partial(_answer_after_failure, early, error)
+        return early or self._forker.ask(draft.directory, cgroup)
+
+    async def _keep_awake(self) -> None:
+        while True:
+            await asyncio.sleep(STOPPED_LOOK_SECONDS)
+            for attempt in tuple(self._attempts.values()):
+                if not attempt.end.done():
+                    # Out of descriptors, perhaps: it is looked after again in a second.
+                    with contextlib.suppress(OSError):
+                        attempt.supervision.shim.keep_awake()
+
+    def _survey(self) -> list[LogKey]:
+        """Find what earlier lives left, and drop what never started."""
+        self._runs.mkdir(mode=0o711, parents=True, exist_ok=True)
+        launch_spec.remove_drafts(self._runs)
+        keys = []
+        for directory in sorted(self._runs.iterdir()):
+            key = launch_spec.key_of(directory.name)
+            if key is None:
+                log.warning("ignoring %s: not a run directory", directory)
+            elif rundir.take(str(directory), {}):
+                log.warning("attempt %d of run %s was prepared but never started", *_names(key))
+                launch_spec.remove_directory(directory)
+            else:
+                keys.append(key)
+        self._groups.tidy(launch_spec.directory_name(key) for key in keys)
+        return keys
+
+    def _remove(self, keys: Iterable[LogKey]) -> None:
+        for key in keys:
+            launch_spec.remove_directory(self._directory(key))
+            self._groups.let_go(launch_spec.directory_name(key))
+
+    def _known(self, key: LogKey) -> _Attempt:
+        attempt = self._attempts.get(key)
+        if attempt is None:
+            raise NotFound(f"attempt {key.attempt} of run {key.run_id} was not found on this node")
+        return attempt
+
+    def _supervision(self, key: LogKey) -> Supervision:
+        return Supervision(key, self._directory(key), self._logs)
+
+    def _directory(self, key: LogKey) -> Path:
+        return self._runs / launch_spec.directory_name(key)
+
+
+async def _answer_after_failure(answer: Answer, error: OSError) -> Meta:
+    """Raise why a directory was not written, unless its shim found it whole all the same."""
+    with contextlib.suppress(StartRefused):
+        if (meta := await answer()) is not None:
+            return meta
+    raise error
+
+
+def _names(key: LogKey) -> tuple[int, str]:
+    return key.attempt, key.run_id

@@ -1,0 +1,130 @@
+"""A shim as the daemon sees it: who it is, whether it lives, and how to have its script ended."""
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+from croncord.node.process import orphaned_attempt
+from croncord.node.process.shim_link import ShimLink, connect
+from croncord.node.shim import rundir
+from croncord.node.shim.kill import Process, boot_id, look, send
+from croncord.protocol.ports import LogKey
+
+log = logging.getLogger(__name__)
+
+_EXIT_SECONDS = 0.2
+
+ANSWER_SECONDS: Final = 5.0
+"""How long a shim may take to say that it sent the first signal."""
+
+
+class ShimHandle:
+    """The shim of one attempt."""
+
+    def __init__(self, key: LogKey, directory: Path) -> None:
+        self._key = key
+        self._directory = directory
+        self._link: ShimLink | None = None
+        self._connecting = asyncio.Lock()
+        self.meta: dict[str, Any] | None = None
+        """What it says about itself. Set it early: a script may remove the file that says so."""
+        self.forced_at: datetime | None = None
+        """When it was ended by force because it did not answer."""
+        self._script_started: float | None = None
+        """On the monotonic clock, once it is known."""
+
+    def script_seconds(self) -> float | None:
+        """Return for how long its script has run; None if it has ended.
+
+        Called for every run once a second, so only the first call reads files.
+        """
+        if self._script_started is None:
+            with contextlib.suppress(OSError):
+                self._script_started = self._find_script_start()
+        if self._script_started is None or self.meta is None:
+            return None
+        try:
+            os.kill(self.meta["pid"], 0)
+        except OSError:
+            return None
+        return time.monotonic() - self._script_started
+
+    def _find_script_start(self) -> float | None:
+        if self.process() is None:
+            return None
+        started_ms = (rundir.read_json(str(self._directory), rundir.MAIN) or {}).get("started_ms")
+        if not isinstance(started_ms, int) or not 0 < started_ms <= time.time() * 1000:
+            return time.monotonic()  # the script may have removed or changed the file
+        return time.monotonic() - (time.time() - started_ms / 1000)
+
+    def process(self) -> Process | None:
+        """Return the shim's process while it lives."""
+        if self.meta is None:
+            self.meta = rundir.read_json(str(self._directory), rundir.META)
+        meta = self.meta or {}
+        shim = look(meta["pid"]) if meta.get("boot") == boot_id() else None
+        if shim is None or shim.started != meta["started"] or not shim.is_alive:
+            return None
+        return shim
+
+    def wake(self) -> Process | None:
+        """Return its process while it lives; a script of the same user may have stopped it."""
+        shim = self.process()
+        if shim is not None:
+            send(shim, signal.SIGCONT)
+        return shim
+
+    def keep_awake(self) -> None:
+        """Continue it when it was stopped: a script of the same user may do that.
+
+        To be called now and then, also before it has said that its script runs.
+        """
+        shim = self.process()
+        if shim is not None and shim.is_stopped:
+            send(shim, signal.SIGCONT)
+
+    async def link(self) -> ShimLink | None:
+        """Return the connection to it, None when it does not listen."""
+        async with self._connecting:
+            if self._link is None or self._link.is_lost:
+                self._link = await connect(self._directory)
+            return self._link
+
+    async def kill(self, grace_seconds: int) -> None:
+        """Have the tree ended; returns when the first signal was sent, or nothing is left."""
+        shim = self.wake()
+        if shim is None:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_SECONDS):
+                if await self._ask_to_kill(grace_seconds):
+                    return
+        if self.process() is not None:
+            log.warning(
+                "the supervisor process (shim) of run %s is not responding; killing it",
+                self._key.run_id,
+            )
+            self.forced_at = datetime.now(UTC)
+            await orphaned_attempt.end_shim(self._directory, shim, self._key, grace_seconds)
+
+    async def _ask_to_kill(self, grace_seconds: int) -> bool:
+        """Return whether the shim has begun or is gone; False when it listens no more."""
+        link = await self.link()
+        if link is not None:
+            link.ask_to_kill(grace_seconds)
+            await link.signalled.wait()
+            return True
+        # It is about to exit, or its script removed the socket.
+        await asyncio.sleep(_EXIT_SECONDS)
+        return self.process() is None
+
+    def close(self) -> None:
+        """Stop listening to it."""
+        if self._link is not None:
+            self._link.close()

@@ -1,0 +1,287 @@
+"""Follows one attempt from the daemon's side: hands its output over and learns how it ended.
+
+The shim does all the work; this may stop at any time and be begun again by a later life of the
+daemon. Where a shim left no result, `croncord.node.process.orphaned_attempt` finds out what can be known.
+"""
+
+import asyncio
+import contextlib
+import functools
+import json
+import logging
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from croncord.domain.runs.annotations import MessageReader
+from croncord.domain.runs.record import LogInfo, Messages, milliseconds
+from croncord.errors import CronCordError, Forbidden
+from croncord.node.process import orphaned_attempt
+from croncord.node.process.artifacts import keep_files
+from croncord.node.process.shim_handle import ShimHandle
+from croncord.node.process.spool import Spool
+from croncord.node.shim import rundir
+from croncord.node.shim.output_record import INCOMPLETE, MASKED, unmasked_output
+from croncord.protocol.log_frames import Frame, shown
+from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
+
+LINES: Final = 10
+CHARACTERS: Final = 2000
+_BYTES = 4 * (CHARACTERS + 1)
+"""A character has at most four, and the first one may be cut."""
+
+
+class Excerpt:
+    """What a run's row shows of its output. Feed it every frame in order."""
+
+    def __init__(self) -> None:
+        self._kept = b""
+
+    def feed(self, frames: Iterable[Frame]) -> None:
+        """Add what comes next."""
+        self._kept = (self._kept + b"".join(map(shown, frames)))[-_BYTES:]
+
+    def text(self) -> str:
+        """Return the last lines."""
+        lines = self._kept.decode(errors="replace").splitlines()[-LINES:]
+        return "\n".join(lines)[-CHARACTERS:]
+
+
+log = logging.getLogger(__name__)
+
+STORE_SECONDS: Final = 30.0
+"""How long the result of an ended run waits for a store that refuses its output."""
+
+_POLL_SECONDS = 0.05
+_RETRY_SECONDS = 1.0
+_NAMED_SURVIVORS = 10
+_NAMED_OUTPUTS = 3
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+_NO_MESSAGES = Messages()
+
+T = TypeVar("T")
+
+
+class Supervision:
+    """Sees one attempt through to its end."""
+
+    def __init__(self, key: LogKey, directory: Path, logs: ScriptOutputs) -> None:
+        self.key = key
+        self._directory = directory
+        self._logs = logs
+        self._spool: Spool | None = None
+        self._messages = MessageReader()
+        self._excerpt = Excerpt()
+        self._log = LogInfo()
+        self.shim = ShimHandle(key, directory)
+        self.order: dict[str, Any] = {}
+        """Read from its directory, unless who wrote it says it."""
+
+    @property
+    def progress(self) -> float | None:
+        """What its script told so far, in percent."""
+        return self._messages.messages.progress
+
+    def open_spool(self) -> Spool:
+        """Open the spool unless it is open: before the script starts, which may remove it."""
+        if self._spool is None:
+            self._spool = Spool(self._directory)
+        return self._spool
+
+    async def see_through(self) -> ProcessEnd:
+        """Return how it ended, once its output is handed over and sealed.
+
+        Raises OSError. Whoever calls this also calls `close`, whatever happens.
+        """
+        spool = self.open_spool()
+        self.order = self.order or rundir.read_json(str(self._directory), rundir.ORDER) or {}
+        note = ""
+        try:
+            await self._follow(spool)
+        except Forbidden as error:  # a worker's result was committed just before it was killed
+            note = f"could not store the run's logs: {error.message}"
+            log.info("the cluster no longer accepts logs for run %s", self.key.run_id)
+        except CronCordError as error:  # the result counts more than its output
+            log.exception("could not store the logs of run %s", self.key.run_id)
+            note = f"could not store the run's logs: {error.message}"
+        text = spool.result or self._written_result() or await self._settle(spool, None)
+        result: dict[str, Any] = json.loads(text)
+        if self.shim.forced_at is not None and result["outcome"] == "exited":
+            # Its shim went on watching; it cannot know who ended the script.
+            signalled_ms = milliseconds(self.shim.forced_at)
+            result |= {"outcome": "killed", "signalled_ms": signalled_ms}
+        files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
+        messages, unmasked = await self._final_messages(spool, result, is_log_read=not note)
+        note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
+        return msgspec.structs.replace(
+            process_end(self.key, result, note, messages),
+            log=self._log,
+            excerpt=self._excerpt.text(),
+            files=files,
+            unmasked_outputs=unmasked,
+        )
+
+    async def _final_messages(
+        self, spool: Spool, result: dict[str, Any], *, is_log_read: bool
+    ) -> tuple[Messages, dict[str, str]]:
+        """Return the messages and the unmasked outputs. The shim's record overrides the log."""
+        if not is_log_read:  # the store refused the log, so reading stopped early
+            self._messages, self._excerpt = MessageReader(), Excerpt()
+            await self._listen_again(spool, sys.maxsize)
+        messages = self._messages.end()
+        if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
+            recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
+            return msgspec.structs.replace(messages, **recorded), record["unmasked"]
+        if result.get("outputs_lost"):
+            return msgspec.structs.replace(messages, outputs={}, rejected_outputs=INCOMPLETE), {}
+        if self.order.get("has_secrets", True):  # an earlier release does not say
+            return messages, {}
+        literal = {name: value for name, value in messages.outputs.items() if MASKED in value}
+        return messages, {name: unmasked_output({name: value}) for name, value in literal.items()}
+
+    def close(self) -> None:
+        """Let go of everything."""
+        if self._spool is not None:
+            self._spool.close()
+            self._spool = None
+        self.shim.close()
+
+    async def _follow(self, spool: Spool) -> None:
+        """Hand everything over and seal it. Raises what the store raises when it goes on refusing."""
+        while True:
+            try:
+                await self._hand_over(spool)
+            except OutputBehind:
+                self._messages, self._excerpt = MessageReader(), Excerpt()
+            else:
+                return
+
+    async def _hand_over(self, spool: Spool) -> None:
+        started_at = _instant(self.order.get("prepared_ms", 0))
+        opening = functools.partial(self._logs.open, self.key, started_at=started_at)
+        at = await self._patiently(opening)
+        await self._listen_again(spool, at)
+        result = self._written_result() if at else None
+        if result is None or not spool.ends_at(at, result):
+            await self._copy(spool, at)
+        self._log = await self._patiently(functools.partial(self._logs.close, self.key))
+
+    async def _copy(self, spool: Spool, at: int) -> None:
+        while True:
+            # Looked up before the reading: what a dead shim wrote is all there by then.
+            is_alive = self.shim.process() is not None
+            link = await self.shim.link() if is_alive else None
+            if link is not None:
+                link.ask_for_news()
+            while frames := spool.read(at):
+                self._listen(spool)
+                appending = functools.partial(self._logs.append, self.key, at, frames)
+                at = await self._patiently(appending)
+            if spool.result is not None:
+                return
+            if not is_alive:
+                await self._settle(spool, at)
+            elif link is not None:
+                await link.news.wait()
+            else:
+                await asyncio.sleep(_POLL_SECONDS)
+
+    async def _listen_again(self, spool: Spool, end: int) -> None:
+        """Collect the messages in what an earlier life handed over."""
+        at = 0
+        while at < end and (frames := spool.read(at, end)):
+            self._listen(spool)
+            at += len(frames)
+            await asyncio.sleep(0)
+        spool.result = None
+
+    def _listen(self, spool: Spool) -> None:
+        self._excerpt.feed(spool.frames)
+        for frame in spool.frames:
+            if frame.is_output:
+                self._messages.feed(frame.stream, frame.payload)
+
+    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a call that the store refuses: for ever while the script runs, then not for long."""
+        give_up_at = None
+        while True:
+            try:
+                return await call()
+            except CronCordError as error:
+                if isinstance(error, Forbidden) and self.shim.process() is None:
+                    raise
+                log.warning("cannot write the logs of run %s: %s", self.key.run_id, error)
+                if give_up_at is None and self.shim.process() is None:
+                    give_up_at = time.monotonic() + STORE_SECONDS
+                if give_up_at is not None and time.monotonic() >= give_up_at:
+                    raise
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _settle(self, spool: Spool, at: int | None) -> bytes:
+        """Give a run that has no result one; with `at` also its output an end."""
+        result = self._written_result()
+        if result is None:
+            shim = self.shim
+            found = await orphaned_attempt.conclude(
+                self._directory, self.key, shim.meta, shim.forced_at
+            )
+            result = json.dumps(found).encode()
+            with contextlib.suppress(FileNotFoundError):  # its directory is gone
+                rundir.write_json(str(self._directory), rundir.RESULT, found)
+        if at is not None:
+            spool.complete(at, result)
+        return result
+
+    def _written_result(self) -> bytes | None:
+        found = rundir.read_json(str(self._directory), rundir.RESULT)
+        return None if found is None else json.dumps(found).encode()
+
+
+def process_end(
+    key: LogKey, result: dict[str, Any], note: str = "", messages: Messages = _NO_MESSAGES
+) -> ProcessEnd:
+    """Read a result as a shim writes it."""
+    started_ms, signalled_ms = result["started_ms"], result["signalled_ms"]
+    unseen = result.get("unseen", "")  # a shim of an earlier release does not say
+    notes = (_survivors_note(result), result["detail"], unseen, note)
+    return ProcessEnd(
+        key=key,
+        outcome=result["outcome"],
+        started_at=None if started_ms is None else _instant(started_ms),
+        finished_at=_instant(result["finished_ms"]),
+        exit_code=result["exit_code"],
+        signal=result["signal"],
+        cpu_seconds=result["cpu_seconds"],
+        max_rss_bytes=result["max_rss_bytes"],
+        signalled_at=None if signalled_ms is None else _instant(signalled_ms),
+        survivors=tuple(result["survivors"]),
+        messages=messages,
+        detail="; ".join(part for part in notes if part),
+    )
+
+
+def _rejected_note(messages: Messages) -> str:
+    rejected = [f"{name}: {cause}" for name, cause in messages.rejected_outputs.items()]
+    more = " and more" if len(rejected) > _NAMED_OUTPUTS else ""
+    return f"rejected outputs ({'; '.join(rejected[:_NAMED_OUTPUTS])}{more})" if rejected else ""
+
+
+def _survivors_note(result: dict[str, Any]) -> str:
+    """Name the survivors of a timeout or a limit. Those of a kill are in the run's `kill` field."""
+    pids = result["survivors"]
+    if not pids or result["outcome"] == "killed":
+        return ""
+    named = ", ".join(map(str, pids[:_NAMED_SURVIVORS]))
+    return (
+        f"still running after SIGKILL: pid {named}{' and more' if pids[_NAMED_SURVIVORS:] else ''}"
+    )
+
+
+def _instant(since_1970_ms: int) -> datetime:
+    return _EPOCH + timedelta(milliseconds=since_1970_ms)

@@ -1,0 +1,1 @@
+"""The shim, which supervises one script and outlives the daemon. Standard library only."""

@@ -1,0 +1,190 @@
+"""From an order to a running script: fork, become its user, enter its directory, exec.
+
+Imported by the shim: standard library only. Scripts that need no preparation by a process of
+their own are started by `croncord.node.shim.spawn`.
+"""
+
+# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# ruff: noqa: PTH110
+
+import contextlib
+import errno
+import os
+import signal
+from typing import Any, Final, NamedTuple, NoReturn
+
+from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.resource_limits import constrain
+from croncord.node.shim.spawn import (
+    IGNORED,
+    Started,
+    Stumble,
+    boottime,
+    close_from,
+    enter,
+    is_plain,
+    spawn,
+    wait_for_instant,
+)
+
+_STAGES: Final = {
+    "fork": "cannot create a process for the script",
+    "session": "cannot create a process session for the script",
+    "group": "cannot move the script into its cgroup",
+    "limits": "cannot apply the job's resource limits and priorities",
+    "user": "cannot run the script as {user}",
+    "directory": "cannot change to the working directory {directory}",
+    "script": "{user} cannot read the script at {script}",
+    "interpreter": "cannot start {interpreter}",
+}
+_FIRST_FREE_DESCRIPTOR = 3
+_NO_STATUS = 127
+_WORDS_BYTES = 65_536
+
+
+class LaunchError(Exception):
+    """The script could not be started; the message says why."""
+
+
+class JoinError(LaunchError):
+    """The script was not started because the kernel refused it entry to its control group."""
+
+
+class Launched(NamedTuple):
+    """A started script."""
+
+    pid: int
+    stdout: int
+    stderr: int
+    notes: str
+    """What its reader should know, as a sentence; normally empty."""
+    at: float
+    """When it began, by `boottime`."""
+
+
+def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
+    """Start the script of an order, see `croncord.node.process.launch_spec`, in that control group.
+
+    Raises LaunchError when it could not be started; then no process is left.
+    """
+    out_read, out_write = os.pipe()
+    err_read, err_write = os.pipe()
+    start = spawn if is_plain(order) else _fork
+    try:
+        try:
+            started = start(order, group, out_write, err_write)
+        except NotImplementedError:  # a Python that was built for systems of before 2017
+            started = _fork(order, group, out_write, err_write)
+    except Stumble as stumble:
+        os.close(out_read)
+        os.close(err_read)
+        kind = JoinError if stumble.stage == "group" else LaunchError
+        raise kind(_sentence(order, stumble)) from stumble
+    finally:
+        os.close(out_write)
+        os.close(err_write)
+    return Launched(started.pid, out_read, err_read, started.note, started.at)
+
+
+def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
+    """Start a script that has to be prepared by its own process. Raises Stumble."""
+    word_read, word_write = os.pipe()
+    try:
+        pid = os.fork()
+    except OSError as error:
+        os.close(word_read)
+        raise Stumble("fork", error) from error
+    else:
+        if pid == 0:
+            _become_script(order, group, out, err, word_write)
+    finally:
+        os.close(word_write)
+    said = b""
+    # Ends when the exec closes the other end, or when the child gives up.
+    while part := os.read(word_read, _WORDS_BYTES):
+        said += part
+    os.close(word_read)
+    note, _, failure = said.decode(errors="replace").partition("\0")
+    if failure:
+        os.waitpid(pid, 0)
+        stage, number, text = failure.split("\0", 2)
+        raise Stumble(stage, OSError(int(number), text) if int(number) else ValueError(text))
+    return Started(pid, note, boottime())
+
+
+def _become_script(
+    order: dict[str, Any], group: Cgroup | None, out: int, err: int, word: int
+) -> NoReturn:
+    stage = "session"
+    try:
+        os.setsid()
+        _reset_signals()
+        _place_descriptors(out, err, word)
+        word = _FIRST_FREE_DESCRIPTOR
+        stage = "group"
+        if group is not None:
+            group.join()
+        wait_for_instant(order)
+        stage = "limits"
+        constrain(order, group)
+        stage = "user"
+        if order["uid"] is not None:
+            os.setgroups(order["groups"])
+            os.setgid(order["gid"])
+            os.setuid(order["uid"])
+        stage = "directory"
+        os.write(word, enter(order).encode(errors="replace"))
+        stage = "script"
+        os.close(os.open(order["script"], os.O_RDONLY))
+        stage = "interpreter"
+        argv = order["argv"]
+        os.execve(argv[0], argv, order["environment"])  # noqa: S606  running scripts is the trade
+    # Whatever it is, the parent must hear of it: this process may never return into the shim's code.
+    except BaseException as error:  # noqa: BLE001
+        number = error.errno if isinstance(error, OSError) and error.errno else 0
+        with contextlib.suppress(OSError):
+            os.write(word, f"\0{stage}\0{number}\0{error}".encode(errors="replace"))
+    os._exit(_NO_STATUS)
+
+
+def _reset_signals() -> None:
+    # Ignored signals stay ignored over exec; handlers do not.
+    for number in IGNORED:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])
+
+
+def _place_descriptors(out: int, err: int, word: int) -> None:
+    """Make 0 empty, 1 and 2 the pipes, 3 the word pipe, and close everything else."""
+    # The shim keeps 0 to 2 open, so none of these sits on a number that is wanted.
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    for wanted, end in enumerate((nothing, out, err)):
+        os.dup2(end, wanted)
+    os.dup2(word, _FIRST_FREE_DESCRIPTOR, inheritable=False)
+    close_from(_FIRST_FREE_DESCRIPTOR + 1)
+
+
+def _sentence(order: dict[str, Any], stumble: Stumble) -> str:
+    cause = os.strerror(stumble.number) if stumble.number else str(stumble)
+    interpreter = order["argv"][0]
+    if stumble.stage == "interpreter":
+        cause = _why_not(interpreter, stumble.number) or cause
+    what = _STAGES[stumble.stage].format(
+        user=order["user"],
+        directory=order["directory"],
+        script=order["script"],
+        interpreter=f"the interpreter {interpreter}",
+    )
+    return f"{what}: {cause}"
+
+
+def _why_not(interpreter: str, number: int) -> str:
+    if number == errno.ENOENT:
+        if os.path.exists(interpreter):
+            return "its dynamic loader is missing; it may be built for another platform"
+        return "no such file on this node"
+    if number == errno.ENOEXEC:
+        return "not an executable format that this node can run"
+    if number == errno.E2BIG:
+        return "the environment variables exceed this node's size limit"
+    return ""

@@ -1,0 +1,178 @@
+"""What the shim writes down of a script's output, within a limit and whatever the disk does.
+
+Imported by the shim: standard library and `croncord.protocol.log_frames` only.
+"""
+
+import os
+import time
+from collections.abc import Iterator, Mapping
+from types import MappingProxyType
+
+from croncord.node.shim.live_preview import Glimpses
+from croncord.node.shim.output_record import OutputRecorder
+from croncord.node.shim.secret_masking import Mask
+from croncord.node.shim.spawn import boottime
+from croncord.node.shim.tail import Tail
+from croncord.protocol.log_frames import (
+    END,
+    HEADER_BYTES,
+    STDERR,
+    STDOUT,
+    SYSTEM,
+    encode_frame,
+    encode_gap,
+)
+
+__all__ = ["STDERR", "STDOUT", "Capture"]
+
+
+class Capture:
+    """Appends frames to a spool.
+
+    The first `head_bytes` of output are kept as they come. Of what follows the last `tail_bytes`
+    are kept aside and appended at the end. What lies between, and what the disk refuses, is counted
+    and marked by a gap frame where it is missing. Nothing here raises for a full disk: a script
+    must not suffer from it. Meanwhile remarks give glimpses of what is printed.
+    """
+
+    def __init__(
+        self,
+        spool: int,
+        head_bytes: int,
+        tail_bytes: int = 0,
+        masks: Mapping[int, Mask] = MappingProxyType({}),
+        recorder: OutputRecorder | None = None,
+    ) -> None:
+        """Take the open spool, how much is kept, and what takes secrets out of each stream.
+
+        The `recorder` gets everything that the script prints, including what is not kept.
+        """
+        self.recorder = recorder
+        self._masks = masks
+        self._spool = spool
+        self._room = self._head_bytes = head_bytes
+        self._tail_bytes = tail_bytes
+        self._tail = Tail(tail_bytes)
+        self._beyond_bytes = 0
+        self._started = boottime()
+        self._size = 0
+        self._missing = 0
+        self._glimpses = Glimpses()
+        self.dropped_bytes = 0
+        """All output that is missing from the spool."""
+
+    def go_on(self, *, started: float, size: int, room: int, missing: int) -> None:
+        """Continue a spool of that size, with so much room left before `head_bytes` are full."""
+        self._started = started
+        self._size = size
+        self._room = room
+        self._miss(missing)
+        if room and not missing:
+            self.recorder = None  # reading a long spool would delay the kill that is probably due
+        elif self.recorder is not None:
+            self.recorder.catch_up(self._spool, is_complete=not missing)
+
+    @property
+    def milliseconds(self) -> int:
+        """Whole milliseconds since the start."""
+        return int((boottime() - self._started) * 1000)
+
+    @property
+    def is_over_limit(self) -> bool:
+        """Whether more was written than is kept."""
+        return self._beyond_bytes > self._tail_bytes
+
+    def take(self, stream: int, data: bytes) -> None:
+        """Keep what was read from one of the script's pipes, without the secrets in it."""
+        if self.recorder is not None:
+            self.recorder.feed_raw(stream, data)
+        mask = self._masks.get(stream)
+        self._keep(stream, mask.feed(data) if mask else data)
+
+    def flush(self) -> None:
+        """Keep what the masks hold back. Call this when the script has ended."""
+        for stream, mask in self._masks.items():
+            self._keep(stream, mask.end())
+
+    def _keep(self, stream: int, data: bytes) -> None:
+        if self.recorder is not None:
+            self.recorder.feed_masked(stream, data)
+        head, rest = data[: self._room], data[self._room :]
+        if head:
+            if self._fill_gap() and self._write(stream, head):
+                self._room -= len(head)
+            else:
+                self._miss(len(head))
+        if rest:
+            self._take_rest(stream, rest)
+
+    @property
+    def glimpse_at(self) -> float | None:
+        """When `glimpse` has something to do, on the monotonic clock."""
+        return self._glimpses.due_at
+
+    def glimpse(self) -> bool:
+        """Write a glimpse of what is not kept, if one is due; returns whether it was."""
+        told = self._glimpses.take(time.monotonic())
+        return bool(told) and self._write(SYSTEM, told)
+
+    def end(self, result: bytes) -> None:
+        """Write what is held back or missing, the tail, then the end frame."""
+        self.flush()
+        for frame in self._tail_frames():
+            if not self._fill_gap() or not self._append(frame):
+                self._miss(len(frame) - HEADER_BYTES)
+        self._fill_gap()
+        self._write(END, result)
+
+    def _take_rest(self, stream: int, rest: bytes) -> None:
+        if not self._beyond_bytes:
+            self._write(SYSTEM, self._limit_told().encode())
+        self._beyond_bytes += len(rest)
+        if not self._tail_bytes:
+            self._miss(len(rest))
+            return
+        self._glimpses.note(rest, time.monotonic())
+        before = self._tail.cut_bytes
+        try:
+            self._tail.push(encode_frame(stream, rest, self.milliseconds))
+        except OSError:  # no room, or no directory any more
+            self._miss(len(rest))
+        self._miss(self._tail.cut_bytes - before)
+
+    def _limit_told(self) -> str:
+        if not self._tail_bytes:
+            return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
+        return (
+            f"log limit reached: the first {self._head_bytes} bytes are stored. The last {self._tail_bytes} "
+            "bytes will appear here when the run finishes. Until then, only excerpts of new log lines are shown"
+        )
+
+    def _tail_frames(self) -> Iterator[bytes]:
+        try:
+            yield from self._tail.frames()
+        except OSError:  # a disk that does not even read: the result still gets its end frame
+            return
+
+    def _miss(self, count: int) -> None:
+        self._missing += count
+        self.dropped_bytes += count
+
+    def _fill_gap(self) -> bool:
+        if self._missing and self._append(encode_gap(self._missing, self.milliseconds)):
+            self._missing = 0
+        return not self._missing
+
+    def _write(self, stream: int, payload: bytes) -> bool:
+        return self._append(encode_frame(stream, payload, self.milliseconds))
+
+    def _append(self, frame: bytes) -> bool:
+        written = 0
+        try:
+            while written < len(frame):
+                written += os.write(self._spool, frame[written:])
+        except OSError:  # no room, most likely: take back the half frame and count it as missing
+            os.ftruncate(self._spool, self._size)
+            return False
+        self._size += len(frame)
+        return True

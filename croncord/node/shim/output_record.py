@@ -1,0 +1,118 @@
+"""Records a script's outputs in the shim, before masking and the log limit can change them.
+
+The daemon reads outputs from the stored log. If that would give a wrong result, the shim leaves
+a record in the run directory, a JSON object with these keys:
+
+    outputs    name -> value, as users may see it
+    rejected   name -> cause
+    unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it
+
+The shim imports this module, so it uses only the standard library.
+"""
+
+import json
+import os
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
+from croncord.protocol.log_frames import decode_frames
+from croncord.protocol.script_outputs import UNNAMED, CommandLines, Outputs
+
+MASKED: Final = STARS.decode()
+INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
+
+_READ_BYTES: Final = 256 * 1024
+
+
+def unmasked_output(values: Mapping[str, str], secrets: Iterable[str] = ()) -> str:
+    """Encode true names and values, with the parts of them that downstream runs must mask."""
+    return json.dumps({"values": values, "secrets": sorted(secrets)}, ensure_ascii=False)
+
+
+class _Reader:
+    def __init__(self) -> None:
+        self._lines = CommandLines()
+        self._outputs = Outputs()
+
+    def feed(self, stream: int, data: bytes) -> None:
+        for line in self._lines.feed(stream, data):
+            self._outputs.read(line)
+
+    def end(self) -> Outputs:
+        for line in self._lines.end():
+            self._outputs.read(line)
+        return self._outputs
+
+
+class OutputRecorder:
+    """Reads each stream before and after masking. Users see only text from the masked one."""
+
+    def __init__(self, secrets: Iterable[str] = ()) -> None:
+        self._secrets = tuple(secrets)
+        self._raw = _Reader()
+        self._masked = _Reader() if self._secrets else self._raw
+        self._is_complete = True
+
+    def feed_raw(self, stream: int, data: bytes) -> None:
+        """Read what the script printed."""
+        self._raw.feed(stream, data)
+
+    def feed_masked(self, stream: int, data: bytes) -> None:
+        """Read the same stream after masking."""
+        if self._secrets:
+            self._masked.feed(stream, data)
+
+    def catch_up(self, spool: int, *, is_complete: bool) -> None:
+        """Read what the compiled shim wrote. It does not run scripts that have secrets."""
+        self._is_complete = is_complete
+        try:
+            with open(f"/proc/self/fd/{spool}", "rb") as file:  # noqa: PTH123  no pathlib in a shim
+                at = 0
+                while True:
+                    frames, size = decode_frames(os.pread(file.fileno(), _READ_BYTES, at))
+                    if not frames:
+                        return
+                    at += size
+                    for frame in frames:
+                        if frame.is_output:
+                            self._raw.feed(frame.stream, frame.payload)
+        except OSError:
+            self._is_complete = False
+
+    def record(self, *, is_log_complete: bool) -> dict[str, Any] | None:
+        """Return the record, or None if the stored log gives the same result."""
+        raw, masked = self._raw.end(), self._masked.end()
+
+        def shown(name: str) -> str:
+            return name if name in masked.values or name in masked.rejected else MASKED
+
+        outputs: dict[str, str] = {}
+        changed: dict[str, dict[str, str]] = {}
+        for name, value in raw.values.items():
+            visible = outputs[shown(name)] = masked.values.get(name, MASKED)
+            if visible != value or MASKED in visible:
+                changed.setdefault(shown(name), {})[name] = value
+        rejected = {shown(name): cause for name, cause in raw.rejected.items()}
+        if not self._is_complete:
+            rejected |= INCOMPLETE
+        if not (changed or rejected or (outputs and not is_log_complete)):
+            return None
+        mask = Mask(self._secrets)
+        unmasked = {
+            name: unmasked_output(values, _secrets_in(values, outputs[name], mask))
+            for name, values in changed.items()
+        }
+        return {"outputs": outputs, "rejected": rejected, "unmasked": unmasked}
+
+
+def _secrets_in(values: Mapping[str, str], visible: str, mask: Mask) -> set[str]:
+    secrets: set[str] = set()
+    for name, value in values.items():
+        found = {*mask.find(name), *mask.find(value)}
+        if not found.issuperset(mask.find(f"{name}={value}")):  # a secret includes the `=`
+            found |= {name, value}
+        elif not found and value != visible:  # a secret continues on the next line
+            found = {value}
+        secrets |= {it for it in found if len(it) >= CHARACTERS_MIN}
+    return secrets

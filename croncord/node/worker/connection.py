@@ -1,0 +1,323 @@
+"""Keeps a worker connected to some member, through which it has its orders and is heard.
+
+For the agent this is the agreed state: see `croncord.state.port`. While no member answers it stands
+still, scripts go on, and what was claimed starts; the agent repeats what could not be said.
+"""
+
+import asyncio
+import hashlib
+import logging
+import ssl
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+import msgspec
+
+from croncord.clock import Clock
+from croncord.domain.runs.record import Run, milliseconds
+from croncord.errors import CronCordError, NoLeader, Unreachable
+from croncord.node.worker.credentials import WorkerCredentials
+from croncord.node.worker.member_link import MemberLink, Route, connect
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import (
+    Attach,
+    CatchUp,
+    Decided,
+    Dismissed,
+    DuplicateNode,
+    NextKey,
+    Orders,
+    Propose,
+    Question,
+    RenewKey,
+    Report,
+    Revoked,
+    Told,
+)
+from croncord.state.commands import AnyCommand, encode_command
+from croncord.state.port import ReplicaStatus
+from croncord.state.state import ClusterState, Outcome, Refusal
+from croncord.state.worker_orders import state_of
+
+PERIOD_SECONDS: Final = 1.0
+REPORT_SECONDS: Final = 2.5
+"""A member that does not take a report within that time is given up: the worker is to be heard again
+before it is taken for down. So is one that has no leader for so long."""
+PATIENCE_SECONDS_MAX: Final = 60.0
+"""When no member has a leader, each is stayed with for longer than the one before, up to this."""
+RETRY_SECONDS: Final = 1.0
+CONNECTION_SECONDS: Final = 5.0
+"""So long whoever has something to say waits for a connection."""
+KEY_CHECK_SECONDS: Final = 3600.0
+"""How often the worker asks whether its key is due for rotation."""
+KEY_RETRY_SECONDS: Final = 5.0
+_SAMPLES: Final = 5
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+def _is_refusal(error: CronCordError) -> bool:
+    """Whether something answers at a member's URL, and it and this worker do not accept each other."""
+    return not isinstance(error, Unreachable) or isinstance(error.__cause__, ssl.SSLError)
+
+
+class Attachment:
+    """Implements `croncord.state.port.AgreedState` over one connection at a time."""
+
+    def __init__(
+        self,
+        *,
+        greeting: Attach,
+        credentials: WorkerCredentials,
+        clock: Clock,
+        urls: Iterable[str],
+        tls: Callable[[str], ssl.SSLContext | None],
+        in_hand: Callable[[], Iterable[LogKey]],
+        on_members: Callable[[Mapping[str, str]], None],
+        on_dismissed: Callable[[Dismissed], None],
+    ) -> None:
+        """`urls` are addresses of members; `tls` tells what an address is called with.
+
+        `in_hand` returns the attempts that this worker takes care of. `on_members` gets the members'
+        addresses by name when they change, `on_dismissed` is called when this worker was removed.
+        """
+        self._name, self._disk = greeting.name, greeting.disk
+        self._greeting = greeting
+        self._credentials = credentials
+        self._clock = clock
+        self._urls = tuple(urls)
+        self._tls = tls
+        self._in_hand = in_hand
+        self._on_members = on_members
+        self._on_dismissed = on_dismissed
+        self._state = ClusterState()
+        self._before: dict[str, Run] = {}
+        self.members: dict[str, str] = {}
+        """Web addresses of the nodes that keep outputs, by name."""
+        self.member = ""
+        """The member that sent the last orders."""
+        self.unreachable: set[str] = set()
+        """URLs whose last connection attempt failed. They are tried last."""
+        self.refusal = ""
+        """Why the cluster refuses this worker, while it does."""
+        self.link: MemberLink | None = None
+        """The connection to the member that it has its orders from."""
+        self._connected = asyncio.Event()
+        self._listeners: list[Callable[..., None]] = []
+        self._offsets: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        """How long an answer took, and how far ahead this machine's clock was by it."""
+        self._logged: dict[str, str] = {}
+        """The last warning about each URL since this worker was last connected."""
+        self._patience_seconds = REPORT_SECONDS
+        self._left = ""
+        """The member that it was connected to last."""
+
+    # The agreed state
+
+    @property
+    def state(self) -> ClusterState:
+        """What this worker knows of it."""
+        return self._state
+
+    def status(self) -> ReplicaStatus:
+        """Return what a machine without a vote can say."""
+        return ReplicaStatus(
+            name=self._name,
+            role="observer",
+            leader=None,
+            term=0,
+            commit_index=0,
+            applied_index=0,
+            has_quorum=self.link is not None,
+            contact_age_seconds=0.0,
+            members=(),
+            reachable=(),
+            disk=self._disk,
+        )
+
+    async def propose(
+        self,
+        command: AnyCommand,
+        *,
+        timeout_seconds: float = 5.0,  # noqa: ARG002  # the member has its own
+        request_id: bytes | None = None,  # noqa: ARG002  # what a worker says may be repeated
+    ) -> Outcome:
+        """Have the member propose it; orders that follow from it have come when this returns."""
+        decided = await self._ask(Propose(command=encode_command(command)), Decided)
+        refusal = Refusal(decided.code, decided.message) if decided.code else None
+        return Outcome(refusal=refusal)
+
+    async def barrier(self, *, timeout_seconds: float = 5.0) -> None:  # noqa: ARG002  # likewise
+        """Return when all orders that were agreed before now have come."""
+        await self._ask(CatchUp(), type(None))
+
+    def subscribe(self, listener: Callable[..., None]) -> Callable[[], None]:
+        """Call the listener when orders have come; returns how to stop that."""
+        self._listeners.append(listener)
+        return lambda: self._listeners.remove(listener)
+
+    async def _ask(self, question: Question, kind: type[T]) -> T:
+        """Ask the member; while there is none, wait a little for one."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CONNECTION_SECONDS):
+                await self._connected.wait()
+        if self.link is None:
+            raise NoLeader("this worker cannot reach any member of the cluster")
+        return await self.link.ask(question, kind)
+
+    def ended_run(self, run_id: str) -> Run | None:
+        """Return the row of a run after which one of this worker's runs."""
+        return self._before.get(run_id)
+
+    def ahead_of_leader_ms(self) -> int:
+        """Return how much this machine's clock is ahead of the leader's time, as last measured."""
+        return min(self._offsets)[1] if self._offsets else 0
+
+    # Staying connected
+
+    async def run(self, measure: Callable[[int, int], Vitals]) -> None:
+        """Stay connected for ever, telling every second how the machine is; cancel to stop."""
+        try:
+            while True:
+                if await self._attach():
+                    await self._report(measure)
+                else:
+                    await self._clock.sleep(RETRY_SECONDS)
+        finally:
+            if self.link is not None:
+                await self.link.close()
+
+    def _in_turn(self) -> list[str]:
+        """Return the members in an order of this worker's own, so that they share the workers.
+
+        The one that it left comes last: it may be down, and a connection to it be waited for.
+        """
+
+        def place(url: str) -> bytes:
+            return hashlib.blake2b(f"{self._name}\n{url}".encode(), digest_size=8).digest()
+
+        now = sorted(self.members.values(), key=place)
+        all_urls = dict.fromkeys((*now, *sorted(self._urls, key=place)))
+        return sorted(all_urls, key=lambda url: (url in self.unreachable, url == self._left))
+
+    async def _attach(self) -> bool:
+        """Try the members in turn; return whether one has accepted this worker."""
+        refusal = ""
+        for url in self._in_turn():
+            greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self._in_hand()))
+            try:
+                self.link = await self._connect(url, greeting, self._take)
+            except Revoked as error:
+                self._on_dismissed(Dismissed(may_rejoin=error.may_rejoin))
+                break
+            except CronCordError as error:
+                if error.message != self._logged.get(url):
+                    self._logged[url] = error.message
+                    log.warning(
+                        "cannot connect to a cluster member: %s. %s", error.message, error.hint
+                    )
+                if _is_refusal(error):
+                    refusal = error.message
+                if isinstance(error, DuplicateNode):  # the others would say the same
+                    break
+            else:
+                self._credentials.note_accepted()
+                self._connected.set()
+                log.info("connected to %s", url)
+                self._logged.clear()
+                break
+        self.refusal = "" if self.link else refusal
+        return self.link is not None
+
+    async def connect_for_outputs(self, url: str) -> MemberLink:
+        """Open a further connection, over which no orders come. Raises CronCordError."""
+        greeting = msgspec.structs.replace(self._greeting, wants_orders=False)
+        return await self._connect(url, greeting, lambda _: None)
+
+    async def _connect(
+        self, url: str, greeting: Attach, on_told: Callable[[Told], None]
+    ) -> MemberLink:
+        known = (*self.members.values(), *self._urls)
+        hosts = dict.fromkeys(filter(None, (urlsplit(it).hostname for it in known)))
+        credentials = self._credentials
+        try:
+            link = await connect(
+                Route(url, self._tls(url), () if url in self.members.values() else tuple(hosts)),
+                credentials.add_to(greeting),
+                secret=credentials.secret,
+                claim=credentials.claim(greeting),
+                now_ms=milliseconds(self._clock.now()) - self.ahead_of_leader_ms(),
+                on_told=on_told,
+            )
+        except Unreachable:
+            self.unreachable.add(url)
+            raise
+        self.unreachable.discard(url)
+        return link
+
+    async def _report(self, measure: Callable[[int, int], Vitals]) -> None:
+        """Report as long as the connection lasts, and a leader hears of it."""
+        link = self.link
+        assert link is not None, "it was opened"
+        credential = self._credentials.secret
+        link.in_background(self._rotate_key(link))
+        give_up_at = self._clock.monotonic() + self._patience_seconds
+        while not link.is_closed:
+            next_at = self._clock.monotonic() + PERIOD_SECONDS
+            report = Report(vitals=measure(self._state.load_of(self._name), 0))
+            asked_at, clock_ms = self._clock.monotonic(), milliseconds(self._clock.now())
+            try:
+                leader_ms = await link.ask(report, int, seconds=REPORT_SECONDS)
+            except CronCordError as error:
+                if self._clock.monotonic() >= give_up_at:
+                    await link.close()
+                    self._patience_seconds = min(2 * self._patience_seconds, PATIENCE_SECONDS_MAX)
+                if link.is_closed:
+                    log.warning("lost the connection to %s: %s", link.url, error.message)
+            else:
+                self._patience_seconds = REPORT_SECONDS
+                give_up_at = self._clock.monotonic() + REPORT_SECONDS
+                delay = self._clock.monotonic() - asked_at
+                self._offsets.append((delay, clock_ms + round(delay * 500) - leader_ms))
+            await link.closed_within(next_at - self._clock.monotonic())
+        self._connected.clear()
+        is_rotated = credential != self._credentials.secret
+        self.link, self._left = None, "" if is_rotated else link.url
+
+    async def _rotate_key(self, link: MemberLink) -> None:
+        """Ask for the next key until the member issues one, then store it and reconnect with it."""
+        while True:
+            wait_seconds = RETRY_SECONDS
+            if self._state.level >= 4:
+                try:
+                    received = (await link.ask(RenewKey(), NextKey)).key
+                    if received is not None:
+                        self._credentials.replace_key(received)
+                        break
+                    wait_seconds = KEY_CHECK_SECONDS
+                except (CronCordError, OSError) as error:
+                    log.warning("cannot get a new worker key yet: %s", error)
+                    wait_seconds = KEY_RETRY_SECONDS
+            await self._clock.sleep(wait_seconds)
+        log.info("reconnecting with a new worker key")
+        await link.close()
+
+    def _take(self, told: Told) -> None:
+        if isinstance(told, Dismissed):
+            self._on_dismissed(told)
+        if not isinstance(told, Orders):
+            return
+        self._state = state_of(told, self._state)
+        self.member = told.member
+        self._before = {run.id: run for run in told.before}
+        if told.members != self.members:
+            self.members = dict(told.members)
+            self._on_members(self.members)
+        for listener in tuple(self._listeners):
+            listener()

@@ -1,0 +1,189 @@
+"""Where a worker's scripts print to: the stores of the members, over connections to them.
+
+The leader names the nodes that keep a run's output. The first that answers takes it and the others copy it
+from there. A worker keeps no output but what its shims have written down until the result is agreed,
+which is all of it: so another member can take over at any time.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Final, Literal, TypeVar
+
+from croncord.domain.runs.record import FILES_FROM, LogInfo
+from croncord.errors import CronCordError, Forbidden, Unreachable
+from croncord.node.worker.connection import Attachment
+from croncord.node.worker.member_link import MemberLink
+from croncord.protocol.ports import LogChunk, LogKey, OutputBehind
+from croncord.protocol.worker import (
+    AppendOutput,
+    CatchUp,
+    CloseOutput,
+    DeleteOutput,
+    OpenOutput,
+    Pieces,
+    Question,
+    ReadOutput,
+)
+
+RETRY_SECONDS: Final = 1.0
+KEEP_SECONDS: Final = 5.0
+"""A connection that is quiet is used so often, so that both ends notice when it is gone."""
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+class _Feed:
+    """An output that is being handed over."""
+
+    def __init__(self, started_at: datetime) -> None:
+        self.started_at = started_at
+        self.link: MemberLink | None = None
+        self.end = 0
+        """So much of it the member has."""
+
+
+class OutputsAtMembers:
+    """Implements `croncord.protocol.ports.ScriptOutputs`. Waits as long as no member answers."""
+
+    def __init__(self, attachment: Attachment) -> None:
+        self._attachment = attachment
+        self._feeds: dict[LogKey, _Feed] = {}
+        self._links: dict[str, MemberLink] = {}
+        """Connections for outputs only, by address."""
+        self._connecting = asyncio.Lock()
+
+    async def open(self, key: LogKey, *, started_at: datetime) -> int:
+        """Begin or continue an output at a member; returns where to go on."""
+        feed = self._feeds.setdefault(key, _Feed(started_at))
+        feed.end = 0
+        await self._begin(key, feed)
+        return feed.end
+
+    async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
+        """Add framed bytes. Raises OutputBehind when another member takes it now and lacks some."""
+        feed = self._feeds[key]
+        question = AppendOutput(key=key, offset=offset, frames=frames)
+        feed.end = await self._ask(key, feed, question, int)
+        return feed.end
+
+    async def close(self, key: LogKey) -> LogInfo:
+        """Seal it there. Raises OutputBehind likewise."""
+        feed = self._feeds[key]
+        info = await self._ask(key, feed, CloseOutput(key=key), LogInfo)
+        del self._feeds[key]
+        await self._close_idle_links()
+        return info
+
+    async def delete(self, keys: Sequence[LogKey]) -> None:
+        """Forget outputs that were just handed over."""
+        if self._attachment.link is not None:
+            await self._attachment.link.ask(DeleteOutput(keys=tuple(keys)), type(None))
+
+    async def read(
+        self,
+        key: LogKey,
+        *,
+        holders: Sequence[str] = (),
+        offset: int = 0,
+        stream: Literal["stdout", "stderr"] | None = None,
+        follow: bool = False,  # noqa: ARG002  # of runs that have ended
+    ) -> AsyncIterator[LogChunk]:
+        """Yield what another run left, from wherever it lies."""
+        while True:
+            link = self._attachment.link
+            if link is None:
+                raise Unreachable("this worker cannot reach any member of the cluster")
+            question = ReadOutput(key=key, holders=tuple(holders), offset=offset)
+            pieces = await link.ask(question, Pieces)
+            for chunk in pieces.chunks:
+                offset = chunk.next_offset
+                if stream in (None, chunk.stream):
+                    yield chunk
+            if not pieces.chunks:
+                return
+
+    async def stop(self) -> None:
+        """Close all connections of its own."""
+        for link in self._links.values():
+            await link.close()
+        self._links.clear()
+
+    async def _ask(self, key: LogKey, feed: _Feed, question: Question, kind: type[T]) -> T:
+        while True:
+            if feed.link is None or feed.link.is_closed:
+                had = feed.end
+                await self._begin(key, feed)
+                if feed.end < had:
+                    raise OutputBehind
+            assert feed.link is not None, "it was begun"
+            try:
+                return await feed.link.ask(question, kind)
+            except CronCordError as error:
+                if not feed.link.is_closed:
+                    raise  # the store refuses
+                log.info(
+                    "sending the logs of run %s to another member: %s", key.run_id, error.message
+                )
+
+    async def _begin(self, key: LogKey, feed: _Feed) -> None:
+        """Find a member that takes it, however long that lasts. Raises Forbidden."""
+        question = OpenOutput(key=key, started_at=feed.started_at)
+        while True:
+            for url in self._homes(key):
+                try:
+                    feed.link = await self._link_to(url)
+                    feed.end = await feed.link.ask(question, int)
+                except Forbidden:
+                    feed.link = None
+                    raise
+                except CronCordError as error:
+                    log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
+                else:
+                    return
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def _homes(self, key: LogKey) -> list[str]:
+        """Return the addresses of those that are to keep it, then of all others."""
+        state, members = self._attachment.state, self._attachment.members
+        number = key.attempt - FILES_FROM if key.attempt >= FILES_FROM else key.attempt
+        run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
+        replicas: Sequence[str] = ()
+        if run is not None:
+            earlier = {attempt.number: attempt.replicas for attempt in run.attempts}
+            replicas = earlier.get(number, run.replicas)
+        names = dict.fromkeys((*replicas, *members))
+        urls = {name: members[name] for name in names if name in members}
+        if (main := self._attachment.link) is not None:
+            urls[self._attachment.member] = main.url  # which may be that of a port forwarder
+        return sorted(urls.values(), key=self._attachment.unreachable.__contains__)
+
+    async def _link_to(self, url: str) -> MemberLink:
+        main = self._attachment.link
+        if main is not None and main.url == url and not main.is_closed:
+            return main
+        async with self._connecting:
+            link = self._links.get(url)
+            if link is None or link.is_closed:
+                link = await self._attachment.connect_for_outputs(url)
+                self._links[url] = link
+                link.in_background(self._keep(link))
+            return link
+
+    async def _keep(self, link: MemberLink) -> None:
+        while True:
+            await asyncio.sleep(KEEP_SECONDS)
+            with suppress(CronCordError):
+                await link.ask(CatchUp(), type(None))
+
+    async def _close_idle_links(self) -> None:
+        used = {feed.link for feed in self._feeds.values()}
+        idle = {url: link for url, link in self._links.items() if link not in used}
+        for url in idle:
+            del self._links[url]
+        for link in idle.values():
+            await link.close()

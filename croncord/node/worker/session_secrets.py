@@ -1,0 +1,115 @@
+"""Re-encrypts secrets between the cluster secret and the session key of one worker process.
+
+A worker gets only what its own runs may use. Every other encrypted value is removed from its orders.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.model import Job
+from croncord.domain.runs.record import (
+    NOTHING_INHERITED,
+    PARAMETER_SEAL,
+    GivenSecret,
+    Messages,
+    Run,
+)
+from croncord.errors import StoreError
+from croncord.node.agent.encrypted_outputs import output_label, withheld_unless_for
+from croncord.node.vault import SecretVault
+from croncord.protocol.ports import Vault
+from croncord.protocol.worker import Orders
+from croncord.state.commands import FinishRuns, RunResult
+from croncord.state.state import ClusterState
+from croncord.state.upstream_runs import upstream_ids
+
+
+class OrderSecrets:
+    """Implements `croncord.service.workers.SessionCipher`."""
+
+    def __init__(self, cluster: Vault, session_key: bytes) -> None:
+        self._cluster = cluster
+        self._session = SecretVault(session_key)
+
+    def for_worker(self, orders: Orders, state: ClusterState) -> Orders:
+        """Return the orders with the secrets of the worker's runs under its session key."""
+        own = [
+            (run, job)
+            for run in orders.runs
+            if run.node == orders.node.name
+            and (job := state.job_version(run.job_id, run.job_version)) is not None
+        ]
+        own_ids = {run.id for run, _ in own}
+        secrets = tuple(
+            replace(it, sealed=self._to_worker(it.name, it.sealed), key_id=self._session.key_id)
+            for it in orders.secrets
+            if any(it.name in job.spec.secrets and it.is_for(job.trusted_tags) for _, job in own)
+        )
+        readers: dict[str, list[Job]] = {}
+        for run, job in own:
+            for run_id in upstream_ids(run):
+                readers.setdefault(run_id, []).append(job)
+        return replace(
+            orders,
+            runs=tuple(self._run(run, is_own=run.id in own_ids) for run in orders.runs),
+            lost=tuple(self._run(run, is_own=False) for run in orders.lost),
+            before=tuple(self._upstream(run, readers.get(run.id, ())) for run in orders.before),
+            secrets=secrets,
+        )
+
+    def from_worker(self, command: FinishRuns) -> FinishRuns:
+        """Return the results with their encrypted outputs under the cluster secret."""
+        return replace(command, results=tuple(map(self._result, command.results)))
+
+    def _run(self, run: Run, *, is_own: bool) -> Run:
+        if not run.secrets and run.inherited == NOTHING_INHERITED:
+            return run
+        secrets = tuple(
+            GivenSecret(
+                name=it.name,
+                sealed=self._to_worker(PARAMETER_SEAL + it.name, it.sealed) if is_own else b"",
+            )
+            for it in run.secrets
+        )
+        # These are for later steps, which may run on other nodes.
+        inherited = replace(run.inherited, values={}, secrets=(), given=None)
+        return replace(run, secrets=secrets, inherited=inherited)
+
+    def _upstream(self, run: Run, readers: Sequence[Job]) -> Run:
+        """Return the result of an earlier run, with its outputs if these jobs follow it directly."""
+        messages = Messages()
+        if readers:
+            tags = [job.trusted_tags for job in readers]
+            sealed = {name: self._output(run, name, tags) for name in run.messages.sealed_outputs}
+            messages = replace(run.messages, sealed_outputs=sealed, notices=(), metrics={})
+        run = self._run(run, is_own=False)
+        return replace(run, messages=messages, environment={}, given=None, excerpt="")
+
+    def _output(self, run: Run, name: str, tags: Sequence[tuple[str, ...]]) -> bytes:
+        label = output_label(run.id, name)
+        try:
+            text = self._cluster.open(label, run.messages.sealed_outputs[name])
+            return self._session.seal(label, withheld_unless_for(text, run, tags))
+        except (StoreError, msgspec.DecodeError):
+            return b""  # the step does not start, and says which output it cannot decrypt
+
+    def _to_worker(self, name: str, sealed: bytes) -> bytes:
+        return _transfer(self._cluster, self._session, name, sealed)
+
+    def _result(self, result: RunResult) -> RunResult:
+        if not result.messages.sealed_outputs:
+            return result
+        sealed = {
+            name: _transfer(self._session, self._cluster, output_label(result.run_id, name), value)
+            for name, value in result.messages.sealed_outputs.items()
+        }
+        return replace(result, messages=replace(result.messages, sealed_outputs=sealed))
+
+
+def _transfer(source: Vault, target: Vault, name: str, sealed: bytes) -> bytes:
+    try:
+        return target.seal(name, source.open(name, sealed))
+    except StoreError:
+        return b""  # the run that needs it does not start, and says which value it cannot decrypt
