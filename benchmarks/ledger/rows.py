@@ -26,8 +26,8 @@ from croncord.clock import ManualClock
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.job_limits import Keep
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import RunFilter

@@ -24,7 +24,7 @@ from peer_server import Member  # noqa: E402 - from the tests' folder
 
 from croncord.domain.runs.lifecycle import RunState, Trigger  # noqa: E402
 from croncord.domain.runs.record import Run, run_id  # noqa: E402
-from croncord.logs.ledger import RunLedger  # noqa: E402
+from croncord.logs.history.run_history import RunLedger  # noqa: E402
 from croncord.logs.log_store import LogStore  # noqa: E402
 from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402
 from croncord.protocol.ports import LogKey, RunFilter, SearchOrder  # noqa: E402

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from croncord.domain.model import JobSpec, Node
 from croncord.domain.runs.lifecycle import RunState
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.run_history import RunLedger
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply

@@ -16,10 +16,10 @@ from sample_jobs import DAILY, VERSIONS, SampleJob
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, milliseconds, run_id
-from croncord.logs.disk import Batch
-from croncord.logs.keys import LogRow, pack
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
+from croncord.logs.output.disk import Batch
+from croncord.logs.output.keys import LogRow, pack
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 

@@ -33,8 +33,8 @@ from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.model import Job, Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDOUT, encode_frame

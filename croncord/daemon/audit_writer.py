@@ -6,7 +6,7 @@ import sys
 
 from croncord.daemon.daemon_log import is_journal
 from croncord.domain.audit.json_format import entry_json
-from croncord.logs.audit_log import AuditLog
+from croncord.logs.history.audit_log import AuditLog
 from croncord.state.commands import AnyCommand
 from croncord.state.state import Outcome
 

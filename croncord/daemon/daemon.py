@@ -46,9 +46,9 @@ from croncord.daemon.service_manager import ServiceManager
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.logs.age_clock import AgeClock
-from croncord.logs.audit_fill import AuditFiller
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.audit_sync import AuditFiller
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
 from croncord.net.addresses import split_address

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from croncord.clock.pacing import paced
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.run_history import RunLedger
 from croncord.state.commands import AnyCommand
 from croncord.state.port import Replica
 from croncord.state.state import Outcome

@@ -6,8 +6,8 @@ from typing import Final
 
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, CronCordError
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.ports import LogKey, LogStatus, RunFilter, RunLogs
 from croncord.state.port import Replica

@@ -5,21 +5,21 @@ from typing import Any, Final
 
 from croncord.clock import Clock
 from croncord.errors import CronCordError
-from croncord.logs.absence import Locator
-from croncord.logs.copies import CopyKeeper
-from croncord.logs.copying import Reach
-from croncord.logs.durability import Confirming
 from croncord.logs.health import LogHealth
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_fill import LedgerFiller
+from croncord.logs.history.future_records import TakenBackRows
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_sync import LedgerFiller
 from croncord.logs.log_store import LogStore
-from croncord.logs.lost_output import OutputCloser
-from croncord.logs.rejoined_node import Returning
-from croncord.logs.replication import Replicator
+from croncord.logs.replication.absence import Locator
+from croncord.logs.replication.copying import Reach
+from croncord.logs.replication.durability import Confirming
+from croncord.logs.replication.lost_logs import OutputCloser
+from croncord.logs.replication.rejoined_node import Returning
+from croncord.logs.replication.replicator import Replicator
+from croncord.logs.replication.required_copies import CopyKeeper
+from croncord.logs.replication.survey import Survey
 from croncord.logs.retention import Retention, wishes
 from croncord.logs.scrub import Scrub
-from croncord.logs.survey import Survey
-from croncord.logs.taken_back import TakenBackRows
 from croncord.metrics import Family, Sample, counter, gauge
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.ports import Absence

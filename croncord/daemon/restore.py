@@ -34,7 +34,7 @@ from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, StoreError
-from croncord.logs.job_limits import Keep
+from croncord.logs.history.job_limits import Keep
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.state.restoring import BY, Beginning, Restoring

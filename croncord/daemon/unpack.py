@@ -14,8 +14,8 @@ from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPiece, read_backup
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.protocol.ports import LogKey
 from croncord.state.audit_chain import chained

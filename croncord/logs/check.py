@@ -22,10 +22,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from croncord.logs.block_table import after_block, blocks_from
-from croncord.logs.blocks import DamagedError, decode_block, decode_header
-from croncord.logs.days import BLOCKS
-from croncord.logs.disk import (
+from croncord.logs.file_integrity import DAMAGED, SOUND
+from croncord.logs.output.block_table import after_block, blocks_from
+from croncord.logs.output.blocks import DamagedError, decode_block, decode_header
+from croncord.logs.output.days import BLOCKS
+from croncord.logs.output.disk import (
     JOURNAL,
     ROWS,
     SETTINGS,
@@ -34,8 +35,7 @@ from croncord.logs.disk import (
     row_values,
     unpack_inline,
 )
-from croncord.logs.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
-from croncord.logs.soundness import DAMAGED, SOUND
+from croncord.logs.output.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
 from croncord.logs.store import Store
 from croncord.storage.lmdb_env import is_shortage
 

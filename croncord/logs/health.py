@@ -6,7 +6,7 @@ from typing import Final
 
 from croncord.clock import Clock
 from croncord.domain.health import HealthCheck
-from croncord.logs.local import LocalLogs
+from croncord.logs.output.local import LocalLogs
 from croncord.protocol.ports import Absence
 
 ALARM_TIME: Final = timedelta(hours=24)

@@ -7,19 +7,19 @@ from typing import Literal
 
 from croncord.domain.runs.record import LogInfo, milliseconds
 from croncord.errors import CronCordError, FieldError, Invalid, NotFound, StoreError, Unreachable
-from croncord.logs.absence import Locator, Query
-from croncord.logs.blocks import DAMAGED_HINT
-from croncord.logs.copying import Reach
-from croncord.logs.local import LocalLogs
-from croncord.logs.reading import (
+from croncord.logs.output.blocks import DAMAGED_HINT
+from croncord.logs.output.local import LocalLogs
+from croncord.logs.output.reading import (
     ChunkDecoder,
     closing,
     framed_prefix_sha256,
     local_frames,
     local_tail_offset,
 )
-from croncord.logs.search import LocalSearch
-from croncord.logs.upstream import Upstream
+from croncord.logs.output.search import LocalSearch
+from croncord.logs.replication.absence import Locator, Query
+from croncord.logs.replication.copying import Reach
+from croncord.logs.replication.shared_follow import Upstream
 from croncord.protocol.ports import (
     Absence,
     LogChunk,
@@ -102,7 +102,7 @@ class LogStore:
         return self.local.statuses(keys)
 
     async def search(self, order: SearchOrder) -> SearchAnswer:
-        """Search this node's copies; see `croncord.logs.search`."""
+        """Search this node's copies; see `croncord.logs.output.search`."""
         return await self._search.search(order)
 
     async def check(self, key: LogKey) -> LogStatus | None:
@@ -149,7 +149,7 @@ class LogStore:
     async def frames(
         self, key: LogKey, *, offset: int = 0, follow: bool = False
     ) -> AsyncIterator[bytes]:
-        """Yield framed bytes of this node's copy; see `croncord.logs.reading.local_frames`."""
+        """Yield framed bytes of this node's copy; see `croncord.logs.output.reading.local_frames`."""
         stream = local_frames(self.local, key, offset=offset, follow=follow)
         async with closing(stream) as pieces:
             async for data in pieces:

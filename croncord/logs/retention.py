@@ -25,12 +25,12 @@ from croncord.domain import model
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.budget import EARLY
-from croncord.logs.job_limits import Keep
-from croncord.logs.keys import day_of, day_start
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_rows import first_id
-from croncord.logs.local import DELETED_AT_ONCE, LocalLogs
+from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.keys import first_id
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.output.disk_budget import EARLY
+from croncord.logs.output.keys import day_of, day_start
+from croncord.logs.output.local import DELETED_AT_ONCE, LocalLogs
 from croncord.protocol.ports import LogKey, RunFilter
 
 PASS_SECONDS: Final = 60.0

@@ -20,11 +20,11 @@ from typing import Final
 from croncord.clock import Clock, SystemClock
 from croncord.errors import StoreError
 from croncord.logs.check import OUTPUT
-from croncord.logs.days import DAMAGED
-from croncord.logs.keys import day_of, day_start, unpack
-from croncord.logs.ledger import RunLedger
-from croncord.logs.local import LocalLogs
-from croncord.logs.soundness import CHECK, shows_damage
+from croncord.logs.file_integrity import CHECK, shows_damage
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.output.days import DAMAGED
+from croncord.logs.output.keys import day_of, day_start, unpack
+from croncord.logs.output.local import LocalLogs
 from croncord.logs.start_check import NEWEST_DAYS
 
 FIRST_PAUSE_SECONDS: Final = 5.0

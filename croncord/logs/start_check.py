@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from croncord.errors import StoreError
-from croncord.logs.days import name_aside
-from croncord.logs.keys import is_day
-from croncord.logs.soundness import is_damaged, is_short
+from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.output.days import name_aside
+from croncord.logs.output.keys import is_day
 
 NEWEST_DAYS: Final = 2
 """So many days are checked before the start, the others by the scrub."""

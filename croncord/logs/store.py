@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from croncord.errors import StoreError
-from croncord.logs.blocks import DamagedFileError
-from croncord.logs.soundness import DATA_FILE
+from croncord.logs.file_integrity import DATA_FILE
+from croncord.logs.output.blocks import DamagedFileError
 from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, next_step
 
 TEBIBYTE: Final = 1 << 40

@@ -12,7 +12,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, Misfire
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
-from croncord.logs.job_limits import Keep
+from croncord.logs.history.job_limits import Keep
 
 _ROWS_MOST: Final = 5000
 """Of late ticks that never start, whatever a job wants to keep: their rows hold up its next runs."""

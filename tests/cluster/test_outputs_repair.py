@@ -10,9 +10,9 @@ import pytest
 from fleet import Fleet, FleetNode, wait_for
 from tuned_nodes import tuned
 
-from croncord.logs.days import BLOCKS
-from croncord.logs.keys import BLOCK_KEY_BYTES
 from croncord.logs.log_store import LogStore
+from croncord.logs.output.days import BLOCKS
+from croncord.logs.output.keys import BLOCK_KEY_BYTES
 from croncord.protocol.ports import LogKey
 
 pytestmark = pytest.mark.cluster

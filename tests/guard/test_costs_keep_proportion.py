@@ -21,7 +21,7 @@ from rows import rows
 from stage import footprint
 
 from croncord.domain.model import JobSpec, Node, Target
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.run_history import RunLedger
 from croncord.protocol.ports import RunFilter
 from croncord.service.job_order import follow
 from croncord.service.paging import page_in_order

@@ -33,7 +33,7 @@ with _instrumented:
     from croncord.domain.runs.annotations import MessageReader
     from croncord.errors import CronCordError
     from croncord.importing.job_texts import parse
-    from croncord.logs.blocks import BlockHeader, decode_block, decode_header, encode_block
+    from croncord.logs.output.blocks import BlockHeader, decode_block, decode_header, encode_block
     from croncord.net.peer_auth import PeerVerifier
     from croncord.protocol.log_frames import decode_frames, encode_frame, gap_bytes
     from croncord.raft.wire import handshake, messages

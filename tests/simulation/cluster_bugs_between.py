@@ -8,7 +8,7 @@ from cluster_raft import Member
 from msgspec import structs
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.logs.ledger_fill import LedgerFiller
+from croncord.logs.history.run_sync import LedgerFiller
 from croncord.node.agent import agent
 from croncord.scheduler import lock_queue, pending_runs, ticks
 from croncord.state import dependents, endings, nodes_apply, requests_apply, runs_apply

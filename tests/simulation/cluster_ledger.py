@@ -1,6 +1,6 @@
 """The ledger of a simulated node: rows on a disk that loses what was not committed.
 
-It has the calls of `croncord.logs.ledger.RunLedger` that the real `LedgerFiller` and the services
+It has the calls of `croncord.logs.history.run_history.RunLedger` that the real `LedgerFiller` and the services
 need, so filling a ledger from other nodes is the product's own code.
 """
 
@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
-from croncord.logs.ledger_rows import day_of_id, matches
+from croncord.logs.history.keys import day_of_id, matches
 from croncord.protocol.ports import RunFilter
 
 COMMIT_SECONDS = (0.0, 0.1)

@@ -30,8 +30,8 @@ from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
-from croncord.logs.job_limits import Keep
-from croncord.logs.ledger_fill import LedgerFiller
+from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.run_sync import LedgerFiller
 from croncord.logs.retention import oldest_kept
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.clock_watch import ClockWatch

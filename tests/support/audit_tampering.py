@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.hash_chain import entry_hash
 from croncord.domain.runs.record import milliseconds
-from croncord.logs.keys import pack_number, with_check, without_check
+from croncord.logs.output.keys import pack_number, with_check, without_check
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
 from croncord.errors import CronCordError, NoLeader
 from croncord.logs.log_store import LogStore
-from croncord.logs.replication import Replicator
+from croncord.logs.replication.replicator import Replicator
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peer_status import PeerStatus

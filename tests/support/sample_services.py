@@ -16,8 +16,8 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame

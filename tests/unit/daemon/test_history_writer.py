@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.daemon.history_writer import HistoryWriter
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.run_history import RunLedger
 from croncord.state.state import ClusterState
 
 

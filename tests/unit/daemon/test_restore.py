@@ -26,8 +26,8 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey, RunFilter

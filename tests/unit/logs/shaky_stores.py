@@ -17,8 +17,8 @@ from shaky_disk import ask
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.logs.audit_log import AuditLog
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.node.agent.journal import FileJournal, Note
 from croncord.protocol.ports import RunFilter

@@ -11,9 +11,9 @@ from waiting import eventually
 from croncord.clock import ManualClock
 from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
-from croncord.logs import audit_log
-from croncord.logs.audit_fill import AuditFiller
-from croncord.logs.audit_log import AuditLog
+from croncord.logs.history import audit_log
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.audit_sync import AuditFiller
 
 START = datetime(2026, 11, 24, 12, tzinfo=UTC)
 

@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_material import a_key
 
-from croncord.logs.block_table import (
+from croncord.logs.output.block_table import (
     PAGE_BYTES,
     PIECE_BYTES,
     after_block,
@@ -12,8 +12,8 @@ from croncord.logs.block_table import (
     blocks_from,
     put_block,
 )
-from croncord.logs.days import BLOCKS
-from croncord.logs.keys import block_key, pack
+from croncord.logs.output.days import BLOCKS
+from croncord.logs.output.keys import block_key, pack
 from croncord.logs.store import Store
 
 ONE, TWO = sorted([pack(a_key("one")), pack(a_key("two"))])

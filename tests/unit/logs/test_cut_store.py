@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from croncord.logs.blocks import DamagedFileError
-from croncord.logs.soundness import DATA_FILE
+from croncord.logs.file_integrity import DATA_FILE
+from croncord.logs.output.blocks import DamagedFileError
 from croncord.logs.store import Store
 
 

@@ -12,9 +12,9 @@ from log_material import a_key, end, numbered, store_at, text, write
 from croncord.errors import StoreError
 from croncord.logs import check
 from croncord.logs import store as stores
-from croncord.logs.blocks import DamagedFileError
-from croncord.logs.days import BLOCKS, Days
-from croncord.logs.keys import day_of, pack
+from croncord.logs.output.blocks import DamagedFileError
+from croncord.logs.output.days import BLOCKS, Days
+from croncord.logs.output.keys import day_of, pack
 from croncord.logs.scrub import Scrub
 
 KEY = a_key()

@@ -6,7 +6,7 @@ import pytest
 from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import StoreError
-from croncord.logs.writer import GroupWriter
+from croncord.logs.group_commit import GroupWriter
 
 
 class Notebook:

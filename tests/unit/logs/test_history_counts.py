@@ -15,12 +15,12 @@ from croncord.clock import ManualClock
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError
-from croncord.logs import ledger as ledger_module
-from croncord.logs.job_limits import Keep
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_counts import COUNTS, FAILURES, ROWS, is_complete
-from croncord.logs.ledger_fill import LedgerFiller
-from croncord.logs.ledger_rows import day_of_id, stored_bytes
+from croncord.logs.history import run_history as ledger_module
+from croncord.logs.history.counts import COUNTS, FAILURES, ROWS, is_complete
+from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.keys import day_of_id, stored_bytes
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_sync import LedgerFiller
 from croncord.logs.retention import SOON, Retention
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.summary import summary_of
-from croncord.logs import newest_rows
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_rows import PAIR, pack_run, unpack_run
+from croncord.logs.history import recent_cache
+from croncord.logs.history.keys import PAIR, pack_run, unpack_run
+from croncord.logs.history.run_history import RunLedger
 from croncord.logs.store import Reading
 from croncord.protocol.ports import RunFilter
 
@@ -112,7 +112,7 @@ async def test_a_value_too_long_for_a_key_is_found_all_the_same(tmp_path):
 
 
 async def test_two_filters_that_never_agree_end_in_bounded_cost(tmp_path, monkeypatch):
-    monkeypatch.setattr("croncord.logs.ledger_query.STEPS_MAX", 20)
+    monkeypatch.setattr("croncord.logs.history.query.STEPS_MAX", 20)
     async with ledger_at(tmp_path) as ledger:
         ledger.put([row(m, node=f"n{m % 2}", job=f"j{m % 2}") for m in range(100)])
         await ledger.flush()
@@ -247,7 +247,7 @@ async def test_unchanged_days_are_counted_once_while_stored_counts_are_missing(t
 
 
 async def test_the_newest_rows_in_short_are_those_of_the_first_page(tmp_path, monkeypatch):
-    monkeypatch.setattr(newest_rows, "JOBS_MAX", 2)
+    monkeypatch.setattr(recent_cache, "JOBS_MAX", 2)
     rng = random.Random(1)
     async with ledger_at(tmp_path) as ledger:
         for _ in range(600):

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from test_ledger import START, expected, ledger_at, row
 
-from croncord.logs import ledger_query
+from croncord.logs.history import query
 from croncord.logs.store import READERS_MAX, Reading
 from croncord.protocol.ports import RunFilter
 
@@ -45,7 +45,7 @@ def random_filter(rng, jobs):
 
 @pytest.mark.parametrize("seed", range(3))
 async def test_pages_equal_a_filtered_list(tmp_path, monkeypatch, seed):
-    monkeypatch.setattr(ledger_query, "STEPS_AT_ONCE", 7)
+    monkeypatch.setattr(query, "STEPS_AT_ONCE", 7)
     rng, jobs, model = random.Random(seed), JOBS[:60], {}
     async with ledger_at(tmp_path) as ledger:
         for count in (600, 30):
@@ -113,13 +113,13 @@ async def test_long_query_has_a_checkpoint_after_each_batch(tmp_path, lookups, m
         between.append(len(lookups))
         lookups.clear()
 
-    monkeypatch.setattr("croncord.logs.ledger.checkpoint", checkpoint)
+    monkeypatch.setattr("croncord.logs.history.run_history.checkpoint", checkpoint)
     async with ledger_at(tmp_path) as ledger:
         nodes = {job: "ours" if job in TEAM else "theirs" for job in JOBS}
         ledger.put([row(minute, job=job, node=nodes[job]) for minute in range(6) for job in JOBS])
         await ledger.flush()
         assert await ledger.paced_page(RunFilter(job_ids=TEAM, node="theirs"), limit=10) == []
-    assert max(between) < 2 * ledger_query.STEPS_AT_ONCE < sum(between)
+    assert max(between) < 2 * query.STEPS_AT_ONCE < sum(between)
 
 
 async def test_pages_free_their_reader_slots_without_a_garbage_collection(tmp_path):

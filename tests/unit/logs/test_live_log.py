@@ -4,12 +4,12 @@ import pytest
 from log_material import end, numbered, out
 
 from croncord.errors import Conflict, Invalid
-from croncord.logs.blocks import BLOCK_BYTES
-from croncord.logs.chunks import CHUNK_BYTES, Position, cut_blocks
-from croncord.logs.keys import LogRow
-from croncord.logs.live import LiveLog
-from croncord.logs.live_logs import LiveLogs
-from croncord.logs.tally import Tally
+from croncord.logs.output.blocks import BLOCK_BYTES
+from croncord.logs.output.chunks import CHUNK_BYTES, Position, cut_blocks
+from croncord.logs.output.counters import Tally
+from croncord.logs.output.keys import LogRow
+from croncord.logs.output.live import LiveLog
+from croncord.logs.output.live_logs import LiveLogs
 from croncord.protocol.log_frames import STDOUT, SYSTEM, decode_frames, encode_frame, encode_gap
 
 

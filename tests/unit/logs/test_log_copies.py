@@ -10,7 +10,7 @@ from test_log_retention import row
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.policy import keepers
 from croncord.domain.runs.record import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
-from croncord.logs.copies import FOLLOW_AFTER_SECONDS, CopyKeeper
+from croncord.logs.replication.required_copies import FOLLOW_AFTER_SECONDS, CopyKeeper
 from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.commands import ClaimRuns, TriggerRun
 from croncord.state.state import Outcome

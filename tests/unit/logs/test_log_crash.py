@@ -13,9 +13,9 @@ from log_material import NOMINAL, a_key, end, endless_start, framed, out, store_
 from refusing_disk import written_or_refused
 
 from croncord.errors import StoreError
-from croncord.logs.local import LocalLogs
 from croncord.logs.log_store import LogStore
-from croncord.logs.reading import local_frames
+from croncord.logs.output.local import LocalLogs
+from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import GAP, decode_frames, gap_bytes
 
 KEY = a_key()

@@ -6,10 +6,10 @@ import pytest
 from log_material import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
 from croncord.errors import StoreError
-from croncord.logs.block_table import blocks_from, put_block
-from croncord.logs.keys import day_of, pack, pack_row, unpack_row
+from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.output.block_table import blocks_from, put_block
+from croncord.logs.output.keys import day_of, pack, pack_row, unpack_row
 from croncord.logs.scrub import Scrub
-from croncord.logs.soundness import is_damaged, is_short
 from croncord.logs.store import Store
 from croncord.protocol.log_frames import decode_frames
 

@@ -9,9 +9,9 @@ import pytest
 from log_material import NOMINAL, a_key, end, framed, out, store_at, write
 from refusing_disk import written_or_refused
 
-from croncord.logs.keys import day_of, pack
-from croncord.logs.local import LocalLogs
 from croncord.logs.log_store import LogStore
+from croncord.logs.output.keys import day_of, pack
+from croncord.logs.output.local import LocalLogs
 from croncord.protocol.log_frames import decode_frames, gap_bytes
 
 KEY, OLD = a_key(), a_key("old")
@@ -20,8 +20,8 @@ KEY, OLD = a_key(), a_key("old")
 @pytest.fixture
 def small_disk(tmp_path, monkeypatch):
     """A file system of 12 MiB, all of it for output."""
-    monkeypatch.setattr("croncord.logs.budget.FREE_BYTES", 0)
-    monkeypatch.setattr("croncord.logs.budget.FRACTION", 2.0)
+    monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_BYTES", 0)
+    monkeypatch.setattr("croncord.logs.output.disk_budget.FRACTION", 2.0)
     path = tmp_path / "disk"
     path.mkdir()
     command = ["mount", "-t", "tmpfs", "-o", "size=12m", "tmpfs", str(path)]

@@ -9,9 +9,9 @@ from log_material import NOMINAL, a_key, end, numbered, store_at, write
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.logs.gaps import Gap
 from croncord.logs.health import LogHealth
-from croncord.logs.keys import day_of, pack
+from croncord.logs.output.keys import day_of, pack
+from croncord.logs.replication.gaps import Gap
 from croncord.logs.scrub import Scrub
 from croncord.protocol.ports import Absence
 

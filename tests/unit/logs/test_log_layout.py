@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid, StoreError
-from croncord.logs import blocks, journal, keys
+from croncord.logs.output import blocks, journal, keys
 from croncord.protocol.ports import LogKey
 
 instants = st.datetimes(datetime(1971, 1, 1), datetime(2999, 1, 1), timezones=st.just(UTC))  # noqa: DTZ001 - the zone is the strategy's

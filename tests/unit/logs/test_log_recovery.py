@@ -7,9 +7,9 @@ import pytest
 from log_material import NOMINAL, a_key, end, framed, numbered, out, store_at, text, write
 
 from croncord.errors import StoreError
-from croncord.logs.days import Days
-from croncord.logs.disk import Batch, Disk
-from croncord.logs.keys import day_of, pack, pack_number
+from croncord.logs.output.days import Days
+from croncord.logs.output.disk import Batch, Disk
+from croncord.logs.output.keys import day_of, pack, pack_number
 from croncord.logs.store import Store
 
 KEY = a_key()

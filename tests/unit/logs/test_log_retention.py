@@ -14,10 +14,10 @@ from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
-from croncord.logs.budget import Budget
-from croncord.logs.job_limits import Keep
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_fill import LedgerFiller
+from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.output.disk_budget import Budget
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import LogKey, RunFilter
 
@@ -310,7 +310,7 @@ async def test_deleted_rows_are_gone_from_every_list(ledger):
 
 
 async def test_a_disk_that_refuses_holds_no_more_than_so_many_rows_in_memory(ledger, monkeypatch):
-    monkeypatch.setattr("croncord.logs.day_store.WAITING_MAX", 50)
+    monkeypatch.setattr("croncord.logs.history.day_store.WAITING_MAX", 50)
     ledger._writer.failure = StoreError("full")
     rows = [row(0, minute=n) for n in range(200)]
     for run in rows:

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 from log_material import a_key, end, err, numbered, out, store_at, write
 from waiting import HANG_SECONDS
 
-from croncord.logs import search
-from croncord.logs.regex_worker import matching_lines
-from croncord.logs.search import lines_with
+from croncord.logs.output import search
+from croncord.logs.output.regex_worker import matching_lines
+from croncord.logs.output.search import lines_with
 from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import SearchOrder
 

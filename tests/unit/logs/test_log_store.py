@@ -21,11 +21,11 @@ from log_material import (
 )
 
 from croncord.errors import Conflict, Invalid, NotFound, StoreError
-from croncord.logs import live_logs
-from croncord.logs.blocks import BLOCK_BYTES
-from croncord.logs.disk import Disk
-from croncord.logs.keys import day_of, pack
 from croncord.logs.log_store import LogStore
+from croncord.logs.output import live_logs
+from croncord.logs.output.blocks import BLOCK_BYTES
+from croncord.logs.output.disk import Disk
+from croncord.logs.output.keys import day_of, pack
 from croncord.logs.store import Store
 from croncord.protocol.log_frames import decode_frames
 

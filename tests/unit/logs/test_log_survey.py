@@ -17,17 +17,17 @@ from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.errors import NotFound
-from croncord.logs import copying, survey
-from croncord.logs.absence import Locator
-from croncord.logs.copies import CopyKeeper
-from croncord.logs.copying import Reach
 from croncord.logs.health import ALARM_TIME, LogHealth
-from croncord.logs.keys import day_of, day_start, pack
-from croncord.logs.ledger import RunLedger
-from croncord.logs.ledger_counts import ROWS
-from croncord.logs.ledger_rows import pack_run
+from croncord.logs.history.counts import ROWS
+from croncord.logs.history.keys import pack_run
+from croncord.logs.history.run_history import RunLedger
+from croncord.logs.output.keys import day_of, day_start, pack
+from croncord.logs.replication import copying, survey
+from croncord.logs.replication.absence import Locator
+from croncord.logs.replication.copying import Reach
+from croncord.logs.replication.required_copies import CopyKeeper
+from croncord.logs.replication.survey import Survey
 from croncord.logs.scrub import Scrub
-from croncord.logs.survey import Survey
 from croncord.protocol.ports import Absence, LogKey
 
 REPLICAS = ("n1", "n2", "n3")

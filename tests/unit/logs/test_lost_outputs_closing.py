@@ -13,11 +13,11 @@ from waiting import eventually
 from croncord.clock import SystemClock
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
-from croncord.logs.copies import CopyKeeper
-from croncord.logs.durability import Confirming
-from croncord.logs.lost_output import OutputCloser
-from croncord.logs.rejoined_node import Returning
-from croncord.logs.tally import output_bytes
+from croncord.logs.output.counters import output_bytes
+from croncord.logs.replication.durability import Confirming
+from croncord.logs.replication.lost_logs import OutputCloser
+from croncord.logs.replication.rejoined_node import Returning
+from croncord.logs.replication.required_copies import CopyKeeper
 from croncord.protocol.log_frames import decode_frames
 from croncord.protocol.ports import LogKey
 from croncord.state.commands import ConcludeRuns, Conclusion

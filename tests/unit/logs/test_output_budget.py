@@ -8,9 +8,9 @@ from log_material import NOMINAL, a_key, end, out
 from waiting import HANG_SECONDS
 
 from croncord.errors import StoreError
-from croncord.logs.local import LocalLogs
 from croncord.logs.log_store import LogStore
-from croncord.logs.reading import local_frames
+from croncord.logs.output.local import LocalLogs
+from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import SYSTEM, decode_frames, gap_bytes
 
 KEY = a_key()
@@ -19,7 +19,7 @@ PIECES = [out(random.Random(n).randbytes(50_000), n) for n in range(120)]
 
 @pytest.fixture
 async def small(tmp_path, monkeypatch):
-    monkeypatch.setattr("croncord.logs.budget.LOOK_SECONDS", 0)
+    monkeypatch.setattr("croncord.logs.output.disk_budget.LOOK_SECONDS", 0)
     local = await LocalLogs.open(tmp_path, disk_bytes=2_000_000)
     yield local
     await local.close()
@@ -70,6 +70,6 @@ async def test_copies_are_not_thinned_out_but_refused_until_there_is_room(small)
 
 async def test_a_disk_that_others_have_filled_leaves_a_part_free(small, monkeypatch):
     assert small.budget.shortage() == ""
-    monkeypatch.setattr("croncord.logs.budget.FREE_BYTES", 2**60)
-    monkeypatch.setattr("croncord.logs.budget.FREE_FRACTION", 1.0)
+    monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_BYTES", 2**60)
+    monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_FRACTION", 1.0)
     assert "MiB free" in small.budget.shortage()

@@ -11,8 +11,8 @@ from waiting import eventually
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import NotFound, StoreError, Unreachable
-from croncord.logs import copying
-from croncord.logs.keys import day_of, pack
+from croncord.logs.output.keys import day_of, pack
+from croncord.logs.replication import copying
 
 KEY = a_key()
 

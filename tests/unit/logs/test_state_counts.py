@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 from many_jobs import ENDS, row
 
-from croncord.logs import state_counts
-from croncord.logs.ledger import RunLedger
+from croncord.logs.history import state_counts
+from croncord.logs.history.run_history import RunLedger
 
 START = datetime(2027, 1, 4, tzinfo=UTC)
 JOBS = [SimpleNamespace(id=f"{n:016x}", spec=SimpleNamespace(name=f"job-{n}")) for n in range(6)]

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from builders import Cluster, at
 
 from croncord.clock import ManualClock
-from croncord.logs.ledger import RunLedger
-from croncord.logs.taken_back import TakenBackRows
+from croncord.logs.history.future_records import TakenBackRows
+from croncord.logs.history.run_history import RunLedger
 from croncord.protocol.ports import RunFilter
 
 AHEAD = 12 * 3600

@@ -9,7 +9,7 @@ from peer_server import Member
 from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import NotFound, Unreachable
-from croncord.logs.upstream import KEPT_BYTES, Upstream
+from croncord.logs.replication.shared_follow import KEPT_BYTES, Upstream
 
 KEY = a_key()
 

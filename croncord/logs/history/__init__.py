@@ -1,0 +1,1 @@
+"""Storage of the run history and the audit log."""

@@ -1,0 +1,69 @@
+"""Entries of the audit trail that this node lacks are taken from the others.
+
+Entries are a function of the commands, so all nodes' together are the whole.
+"""
+
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from typing import Final, Protocol
+
+from croncord.clock import Clock
+from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry
+from croncord.domain.audit.hash_chain import ChainHead
+from croncord.domain.audit.verification import defect
+from croncord.logs.history.audit_log import AuditLog
+from croncord.logs.history.peer_sync import Filler
+
+PAUSE_SECONDS: Final = 3600.0
+
+
+class AuditPeers(Protocol):
+    """What is asked of another node."""
+
+    async def audit_days(self, node_http: str) -> dict[str, tuple[int, int]]:
+        """Ask how many entries of each day it has, and their checksum."""
+
+    async def audit_entries(
+        self, node_http: str, day: str, after: str
+    ) -> tuple[list[AuditEntry], str]:
+        """Ask for entries of a day, oldest first, and the cursor to go on with."""
+
+
+class AuditFiller(Filler):
+    """Compares this node's audit trail with the others', at the start and once an hour."""
+
+    def __init__(
+        self,
+        trail: AuditLog,
+        peers: AuditPeers,
+        *,
+        clock: Clock,
+        addresses: Callable[[], Mapping[str, str]],
+        head: Callable[[], ChainHead | None] = lambda: None,
+    ) -> None:
+        super().__init__(
+            trail,
+            clock=clock,
+            addresses=addresses,
+            oldest=lambda: clock.now() - timedelta(days=KEPT_DAYS - 1),
+            pause_seconds=PAUSE_SECONDS,
+        )
+        self._trail = trail
+        self._peers = peers
+        self._head = head
+
+    async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
+        return await self._peers.audit_days(address)
+
+    async def _fill_day(self, address: str, day: str) -> int:
+        taken, after = 0, ""
+        while True:
+            entries, after = await self._peers.audit_entries(address, day, after)
+            head = self._head()
+            # An entry that was altered on one member must not spread to the others.
+            entries = [it for it in entries if not defect(it, head.started_at if head else None)]
+            self._trail.put(entries)
+            await self._trail.flush()
+            taken += len(entries)
+            if not after:
+                return taken

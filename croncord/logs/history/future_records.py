@@ -1,0 +1,85 @@
+"""Takes rows out of the ledger that tell of a time which has not come.
+
+A clock that is ahead has ticks recorded as missed or skipped long before they are due. When it was set
+back they come again, and what was said of them is not true. Rows of runs that really began stay.
+"""
+
+import asyncio
+import logging
+from datetime import datetime, timedelta
+from typing import Final
+
+from croncord.clock import Clock
+from croncord.clock.pacing import checkpoint
+from croncord.domain.jobs.scheduled_times import tick_run_id
+from croncord.domain.model import Job, SetBack
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
+from croncord.errors import StoreError
+from croncord.logs.history.run_history import RunLedger
+from croncord.protocol.ports import RunFilter
+from croncord.state.port import Replica
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS: Final = 10.0
+SETTLES: Final = timedelta(hours=1)
+"""So long other nodes may give back what they have not taken out yet."""
+_AT_ONCE: Final = 500
+_MOMENT: Final = timedelta(milliseconds=1)
+_NEVER_RAN: Final = frozenset({RunState.SKIPPED, RunState.MISSED})
+_TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
+
+
+class TakenBackRows:
+    """One of these per node: each does the same to its own ledger."""
+
+    def __init__(self, ledger: RunLedger, clock: Clock, replica: Replica) -> None:
+        self._ledger = ledger
+        self._clock = clock
+        self._replica = replica
+        self._done: dict[str, datetime] = {}
+        """Up to which correction of the clock each job's rows were looked through."""
+
+    async def run(self) -> None:
+        """Look again and again; cancel to stop."""
+        while True:
+            try:
+                await self.apply()
+            except StoreError as error:
+                log.warning(
+                    "could not yet remove future-dated run records after the clock was set back: %s",
+                    error,
+                )
+            await self._clock.sleep(LOOK_SECONDS)
+
+    async def apply(self) -> None:
+        """Take out what is not true."""
+        now = self._clock.now()
+        for job in [*self._replica.state.jobs.values()]:
+            if job.set_back is None:
+                continue
+            at = job.set_back.at
+            if self._done.get(job.id) != at or now - at < SETTLES:
+                await self._take_out(job, job.set_back)
+                self._done[job.id] = at
+                await checkpoint()
+
+    async def _take_out(self, job: Job, back: SetBack) -> None:
+        where = RunFilter(job_id=job.id, since=back.at + _MOMENT, until=back.until + _MOMENT)
+        before = ""
+        while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
+            before = rows[-1].id
+            if untrue := [row.id for row in rows if _is_taken_back(job, row)]:
+                await self._ledger.delete(untrue)
+            await asyncio.sleep(0)
+
+
+def _is_taken_back(job: Job, row: Run) -> bool:
+    """Whether a row is that of a tick which comes again, under another identity."""
+    is_tick = row.trigger in _TICKS and not row.by  # else it was made for a node that joined
+    return (
+        is_tick
+        and row.state in _NEVER_RAN
+        and row.id != tick_run_id(job, row.nominal_time, row.target)
+    )

@@ -1,0 +1,358 @@
+"""The launch ledger on this node's disk: the port `Ledger`.
+
+    run       run id                 -> the row
+    job_id, state, reason, node, trigger, flow:
+              value, zero, run id    -> empty
+    job_state job, zero, state, zero, run id -> empty; a lone zero: it is complete
+    counts    see `croncord.logs.history.counts`
+    changes   see `croncord.logs.history.change_log`
+
+`croncord.logs.history.query` finds the records of a page in these indexes.
+"""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from itertools import chain, islice
+from operator import attrgetter
+from pathlib import Path
+from typing import Final, TypeVar
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary
+from croncord.errors import FieldError, Invalid
+from croncord.logs.history.change_log import CHANGES, ChangeLog
+from croncord.logs.history.counts import (
+    COUNTS,
+    ROWS,
+    CountUpdate,
+    Digests,
+    is_complete,
+    scanned_parts,
+    stored_days,
+    stored_parts,
+)
+from croncord.logs.history.day_store import DayStore
+from croncord.logs.history.job_limits import Keep, excess_records
+from croncord.logs.history.keys import (
+    INDEXED,
+    PAIR,
+    bounds,
+    day_ids,
+    day_of_id,
+    first_id,
+    index_keys,
+    matches,
+    pack_run,
+    pair_key,
+    unpack_run,
+)
+from croncord.logs.history.query import Query
+from croncord.logs.history.recent_cache import NewestRows
+from croncord.logs.history.state_counts import count_states
+from croncord.logs.output.blocks import DamagedError
+from croncord.logs.store import Reading, Store, Writing
+from croncord.protocol.ports import RunFilter
+
+PAGE_ROWS: Final = 300
+"""What another node gets at a time."""
+
+INDEXED_AT_ONCE: Final = 5000
+COUNTED_AT_ONCE: Final = 20_000
+COUNTING_PAUSE_SECONDS: Final = 0.1
+
+_Result = TypeVar("_Result")
+_ID = attrgetter("id")
+_NOTHING = b""
+_COMPLETE = b"\0"
+_log = logging.getLogger(__name__)
+
+
+class RunLedger(DayStore[Run | None]):
+    """Implements `croncord.protocol.ports.Ledger`; None stands for a row to delete."""
+
+    NAME = "run history"
+    TABLE = ROWS
+
+    def __init__(self, store: Store) -> None:
+        super().__init__(store)
+        self.changes = ChangeLog(store)
+        self._changed_jobs: set[str] = set()
+        self._has_damage = False
+        """A record was found corrupted, which the stored checksums do not show to other nodes."""
+        self._newest = NewestRows(lambda job_id, n: self.page(RunFilter(job_id=job_id), limit=n))
+
+    @classmethod
+    def _open(cls, path: Path) -> Store:
+        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CHANGES])
+        _complete_pairs(store)
+        return store
+
+    def put(self, rows: Sequence[Run]) -> None:
+        """Write rows; a row of the same id is replaced. Durable within the commit window."""
+        for run in rows:
+            self._newest.put(run)
+        self._write({run.id.encode(): run for run in rows})
+        self._let_go()
+
+    async def delete(self, run_ids: Sequence[str]) -> None:
+        """Forget rows; returns when that is on disk, which works on a full disk too."""
+        self._write({run_id.encode(): None for run_id in run_ids})
+        self._newest.delete(run_ids)
+        await self._writer.flush_relief()
+
+    def get(self, run_id: str) -> Run | None:
+        """Return a row."""
+        key = run_id.encode()
+        for changes in (self._waiting, self._in_flight):
+            if key in changes:
+                return changes[key]
+        if not key:
+            return None
+        with self._store.read() as reading:
+            value = reading.get(ROWS, key)
+        return None if value is None else self._sound(value)
+
+    def _sound(self, value: bytes) -> Run | None:
+        """Return a stored row; a damaged one counts as missing and is fetched from elsewhere."""
+        try:
+            return unpack_run(value)
+        except DamagedError as error:
+            self._note_damage(str(error))
+            return None
+
+    def _note_damage(self, message: str) -> None:
+        _log.error("%s", message)
+        self._has_damage = True
+        self.lacks_rows.set()
+
+    def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return at most `limit` rows, newest nominal time first, with ids below `before`.
+
+        `since` is inclusive, `until` exclusive. Gives up after 50,000 steps, which takes two
+        filters that each match very many rows but never the same one.
+        """
+        found = chain.from_iterable(self._batches(where, limit, before))
+        return sorted(found, key=_ID, reverse=True)[:limit]
+
+    async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
+        """Return what `page` returns, without blocking the event loop for long."""
+        found: list[Run] = []
+        for batch in self._batches(where, limit, before):
+            found += batch
+            await checkpoint()
+        return sorted(found, key=_ID, reverse=True)[:limit]
+
+    def _batches(self, where: RunFilter, limit: int, before: str) -> Iterator[list[Run]]:
+        """Yield the candidates for a page. No transaction is open between two batches."""
+        low, high = bounds(where, before)
+        recent = {**self._in_flight, **self._waiting}
+        yield [
+            run
+            for key, run in recent.items()
+            if run is not None and key < high and matches(run, where)
+        ]
+        query = Query(where, low, high, limit)
+        while limit > 0 and not query.is_done:
+            with self._store.read() as reading:
+                keys = (key for key in query.advance(reading) if key not in recent)
+                values = (reading.get(ROWS, key) for key in keys)
+                runs = (self._sound(value) for value in values if value is not None)
+                batch = list(islice((run for run in runs if run is not None), limit))
+            limit -= len(batch)
+            yield batch
+
+    async def count_states(
+        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
+    ) -> list[Counter[str]]:
+        """Count these jobs' records by state, for each interval of nominal times between two edges."""
+        unwritten = {**self._in_flight, **self._waiting}
+        return await count_states(self._store, unwritten, edges, job_ids)
+
+    def newest(self, job_id: str, limit: int) -> list[RunSummary]:
+        """Return the first page of a job's rows in short; cheap when it is asked for again."""
+        return self._newest.of(job_id, limit)
+
+    @staticmethod
+    def _day_of(key: bytes) -> str:
+        return day_of_id(key.decode())
+
+    @staticmethod
+    def _day_keys(day: str) -> tuple[bytes, bytes]:
+        first, last = day_ids(day)
+        return first.encode(), last.encode()
+
+    async def days(self) -> Digests:
+        """Return the number of records on disk of each UTC day, `YYYYMMDD`, and their checksum."""
+        stored = self._stored_digests(stored_days)
+        return await super().days() if stored is None else stored
+
+    async def parts(self, day: str) -> Digests:
+        """Return the same as `days` for the parts of one day, by ID prefix. Raises Invalid."""
+        try:
+            day_ids(day)
+        except (ValueError, OverflowError):
+            raise Invalid([FieldError("day", "must be in YYYYMMDD format")]) from None
+        stored = self._stored_digests(lambda reading: stored_parts(reading, day))
+        if stored is not None:
+            return stored
+        return await asyncio.to_thread(self._read, lambda reading: scanned_parts(reading, day))
+
+    async def verify(self, day: str) -> None:
+        """Read the records of a day. If any is corrupted, have it fetched from another node."""
+
+        def is_intact(reading: Reading) -> bool:
+            try:
+                stored = stored_parts(reading, day)
+            except DamagedError:
+                return False
+            return not is_complete(reading) or stored == scanned_parts(reading, day)
+
+        if not await asyncio.to_thread(self._read, is_intact):
+            self._day_counts.pop(day, None)
+            self._note_damage(f"the run records of day {day} do not match their checksum")
+            await self._discard_counts()
+
+    def _stored_digests(self, read: Callable[[Reading], Digests]) -> Digests | None:
+        """Return None if the digests must be computed from the records."""
+        with suppress(DamagedError), self._store.read() as reading:
+            if not self._has_damage and is_complete(reading):
+                return read(reading)
+        return None
+
+    def _read(self, work: Callable[[Reading], _Result]) -> _Result:
+        with self._store.read() as reading:
+            return work(reading)
+
+    def take_changed_jobs(self) -> set[str]:
+        """Return the jobs whose records were written to disk since the last call."""
+        changed, self._changed_jobs = self._changed_jobs, set()
+        return changed
+
+    async def excess(self, limits: Mapping[str, Keep], until: datetime) -> list[str]:
+        """Return the IDs of the records on disk that exceed these jobs' limits on runs and bytes.
+
+        Records scheduled at or after `until` do not count. Missing counts are built first.
+        Raises StoreError.
+        """
+        end = first_id(until)
+
+        def find(reading: Reading) -> list[str] | None:
+            if not is_complete(reading):
+                return None
+            found = (excess_records(reading, job_id, keep, end) for job_id, keep in limits.items())
+            return [key.decode() for keys in found for key in keys]
+
+        try:
+            while (found := await asyncio.to_thread(self._read, find)) is None:
+                while not await self._writer.between_batches(self._count_more):
+                    await asyncio.sleep(COUNTING_PAUSE_SECONDS)
+        except DamagedError:
+            await self._discard_counts()
+            raise
+        return found
+
+    def _count_more(self) -> bool:
+        with self._change() as (_, counts):
+            return counts.extend(COUNTED_AT_ONCE)
+
+    async def _discard_counts(self) -> None:
+        def discard() -> None:
+            with self._change() as (_, counts):
+                counts.discard()
+
+        await self._writer.between_batches(discard)
+
+    @contextmanager
+    def _change(self, keys: Iterable[bytes] = ()) -> Iterator[tuple[Writing, CountUpdate]]:
+        """Begin a write transaction that changes these records.
+
+        One that begins in any other way invalidates the counts and the change log.
+        """
+        with self._store.write() as writing:
+            counts = CountUpdate(writing)
+            yield writing, counts
+            counts.save()
+            self.changes.append(writing, (key.decode() for key in keys))
+
+    async def rows_from(self, first: str, last: str) -> list[Run]:
+        """Return rows on disk from the id `first` to below `last`, oldest first: some hundred."""
+        rows = await asyncio.to_thread(self.rows, first.encode(), last.encode(), PAGE_ROWS)
+        return [run for _, value in rows if (run := self._sound(value)) is not None]
+
+    def job_ids(self) -> list[str]:
+        """Return the jobs that have rows on disk."""
+        found: list[str] = []
+        key = b""
+        with self._store.read() as reading:
+            while True:
+                item = next(reading.from_key("job_id", key), None)
+                if item is None:
+                    return found
+                prefix = item[0].partition(b"\0")[0]
+                found.append(prefix.decode())
+                key = prefix + b"\1"
+
+    def _commit(self, batch: Mapping[bytes, Run | None]) -> None:
+        with self._change(batch) as (writing, counts):
+            for key, run in batch.items():
+                _replace(writing, counts, key, run)
+
+    def _settle(self, batch: Mapping[bytes, Run | None]) -> None:
+        super()._settle(batch)
+        self._changed_jobs.update(run.job_id for run in batch.values() if run is not None)
+
+    def _relief(self) -> Callable[[], None] | None:
+        changes = {**self._in_flight, **self._waiting}
+        deleted = {key: None for key, run in changes.items() if run is None}
+        return (lambda: self._commit(deleted)) if deleted else None
+
+
+def _complete_pairs(store: Store) -> None:
+    """Make the index of job and state for rows of a version that had none."""
+    with store.read() as reading:
+        if reading.get(PAIR, _COMPLETE) is not None:
+            return
+    first = b""
+    while True:
+        with store.read() as reading:
+            rows = list(islice(reading.from_key(ROWS, first), INDEXED_AT_ONCE))
+        with store.write() as writing:
+            for _key, value in rows:
+                with suppress(DamagedError):  # it is fetched from elsewhere, and indexed then
+                    writing.put(*pair_key(unpack_run(value)), _NOTHING)
+            if not rows:
+                writing.put(PAIR, _COMPLETE, _NOTHING)
+                return
+        first = rows[-1][0] + b"\0"
+
+
+def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None) -> None:
+    stored = writing.get(ROWS, key)
+    value = b"" if run is None else pack_run(run)
+    if run is not None and value == stored:
+        return
+    old: set[tuple[str, bytes]] = set()
+    new: set[tuple[str, bytes]] = set()
+    if stored is not None:
+        try:
+            replaced = unpack_run(stored)
+        except DamagedError:
+            counts.discard()  # its index entries remain; readers skip entries without a record
+        else:
+            old.update(index_keys(replaced))
+            counts.change(key, stored, replaced, -1)
+    if run is None:
+        writing.delete(ROWS, key)
+    else:
+        writing.put(ROWS, key, value)
+        new.update(index_keys(run))
+        counts.change(key, value, run, 1)
+    for field, entry in old - new:
+        writing.delete(field, entry)
+    for field, entry in new - old:
+        writing.put(field, entry, _NOTHING)

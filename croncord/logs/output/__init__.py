@@ -1,0 +1,1 @@
+"""Local storage of run logs and artifacts."""

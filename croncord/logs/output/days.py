@@ -1,0 +1,200 @@
+"""The block environments, one per UTC day of the run ids, opened when needed.
+
+A day that is over is dropped by removing its directory: LMDB files never shrink, directories do.
+A day whose file is damaged is set aside, and what it held is asked for from other nodes. What was set
+aside before stays: only a person deletes it.
+
+A day can be removed and created again under the same name. Its generation counts the removals, so
+that damage found in one file never sets aside the file that replaced it.
+"""
+
+import logging
+import shutil
+import threading
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.output.blocks import DAMAGED_HINT, DamagedError, DamagedFileError
+from croncord.logs.output.keys import is_day
+from croncord.logs.store import Store
+
+BLOCKS: Final = "blocks"
+OPEN_MAX: Final = 16
+"""Each open one costs three descriptors and address space."""
+DAMAGED: Final = "damaged-"
+"""What the directory of a damaged environment is renamed to begins so."""
+_DROPPED = "dropped-"
+_MAP_BYTES = 1 << 38
+
+_log = logging.getLogger(__name__)
+
+
+class Days:
+    """Lends out the environment of a day. Any thread may ask."""
+
+    def __init__(self, root: Path, *, open_max: int = OPEN_MAX) -> None:
+        self._root = root
+        self._open_max = open_max
+        self._lock = threading.Lock()
+        self._stores: OrderedDict[str, Store] = OrderedDict()
+        self._users: dict[Store, int] = {}
+        self._generations: Counter[str] = Counter()
+        self.on_loss: Callable[[], object] = lambda: None
+        """Called, in any thread, when a day was set aside or its directory has disappeared."""
+        for left in root.glob(f"{_DROPPED}*"):
+            shutil.rmtree(left, ignore_errors=True)
+
+    def names(self) -> list[str]:
+        """Names of the days on disk, oldest first."""
+        return sorted(path.name for path in self._root.iterdir() if is_day(path.name))
+
+    @contextmanager
+    def existing(self, name: str) -> Iterator[Store | None]:
+        """Lend a day's environment for a short time; None when the disk has none.
+
+        Raises DamagedError when its file is damaged; it has been set aside then.
+        """
+        with self._lock:
+            loan = self._borrow(name) if self._is_on_disk(name) else None
+        if loan is None:
+            yield None
+        else:
+            yield from self._lend(name, *loan)
+
+    @contextmanager
+    def created(self, name: str) -> Iterator[Store]:
+        """Lend a day's environment for a short time, making it when there is none.
+
+        Raises as `existing` does.
+        """
+        with self._lock:
+            loan = self._borrow(name)
+        yield from self._lend(name, *loan)
+
+    def _lend(self, name: str, store: Store, generation: int) -> Iterator[Store]:
+        try:
+            yield store
+        except DamagedError as error:
+            if error.is_file:
+                self.set_aside(name, generation, error.message)
+            raise
+        finally:
+            self._give_back(store)
+
+    def _is_on_disk(self, name: str) -> bool:
+        """Whether a day has a directory; an open one without it is closed. Needs the lock."""
+        if (self._root / name).is_dir():
+            return True
+        if name in self._stores:
+            self._set_aside(name, "its directory has disappeared")
+        return False
+
+    def _borrow(self, name: str) -> tuple[Store, int]:
+        """Return a day's environment, opened if need be, and its generation. Needs the lock."""
+        store = self._stores.get(name)
+        if store is None:
+            try:
+                store = self._stores[name] = _open(self._root / name)
+            except DamagedFileError as error:
+                self._set_aside(name, error.message)
+                raise
+        self._stores.move_to_end(name)
+        self._users[store] = self._users.get(store, 0) + 1
+        return store, self._generations[name]
+
+    def _give_back(self, store: Store) -> None:
+        with self._lock:
+            self._users[store] -= 1
+            if not self._users[store]:
+                del self._users[store]
+                if store not in self._stores.values():
+                    store.close()
+            idle = [name for name, other in self._stores.items() if other not in self._users]
+            for name in idle[: max(0, len(self._stores) - self._open_max)]:
+                self._stores.pop(name).close()
+
+    def generation(self, name: str) -> int | None:
+        """Return the generation of a day that is completely created; None when the disk has none."""
+        with self._lock:
+            return self._generations[name] if self._is_on_disk(name) else None
+
+    def set_aside(self, name: str, generation: int, cause: str) -> None:
+        """Continue without a damaged day, unless that generation is already gone.
+
+        The file is kept under another name.
+        """
+        with self._lock:
+            if generation == self._generations[name]:
+                self._set_aside(name, cause)
+
+    def _set_aside(self, name: str, cause: str) -> None:
+        _log.error("the run logs of day %s are unusable and are being moved aside: %s", name, cause)
+        self._remove(name, name_aside(self._root / name))
+        self.on_loss()
+
+    def drop(self, name: str) -> None:
+        """Forget a day: its room is free again when this returns."""
+        path = self._root / f"{_DROPPED}{name}"
+        shutil.rmtree(path, ignore_errors=True)
+        with self._lock:
+            self._remove(name, path)
+        shutil.rmtree(path, ignore_errors=True)
+
+    def _remove(self, name: str, target: Path) -> None:
+        """Close a day and rename its directory. Needs the lock."""
+        self._generations[name] += 1
+        store = self._stores.pop(name, None)
+        if store is not None and store not in self._users:
+            store.close()
+        source = self._root / name
+        if source.is_dir():
+            source.rename(target)
+
+    def disk_bytes(self) -> dict[str, int]:
+        """Bytes that each day takes on disk, oldest first."""
+        return {name: disk_bytes(self._root / name) for name in self.names()}
+
+    def free_dead_readers(self) -> None:
+        """Give back the reader slots of processes that were killed; notices removed days too."""
+        with self._lock:
+            for name, store in list(self._stores.items()):
+                if self._is_on_disk(name):
+                    store.free_dead_readers()
+
+    def close(self) -> None:
+        """Close all. Nothing may be lent."""
+        with self._lock:
+            while self._stores:
+                self._stores.popitem()[1].close()
+
+
+def _open(path: Path) -> Store:
+    if path.is_dir() and is_short(path) and is_damaged(path):
+        raise DamagedFileError(f"{path} is corrupted", hint=DAMAGED_HINT)
+    return Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
+
+
+def name_aside(path: Path) -> Path:
+    """Return a free name for the directory of a damaged environment."""
+    target = path.with_name(f"{DAMAGED}{path.name}")
+    for number in count(2):
+        if not target.exists():
+            return target
+        target = path.with_name(f"{DAMAGED}{path.name}.{number}")
+    raise AssertionError("unreachable: the numbers do not end")
+
+
+def disk_bytes(directory: Path) -> int:
+    """Return the bytes that the files of a directory take on disk."""
+    total = 0
+    for path in directory.iterdir():
+        try:
+            total += path.stat().st_blocks * 512
+        except FileNotFoundError:
+            continue  # removed meanwhile
+    return total

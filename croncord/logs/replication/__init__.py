@@ -1,0 +1,1 @@
+"""Replication of run logs and artifacts between members."""

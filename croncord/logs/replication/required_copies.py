@@ -1,0 +1,189 @@
+"""Derives from the replicated state which logs this node must hold, and requests them.
+
+The leader names a run's replica set when it assigns the run. A member that is not the executing node
+follows the log while the run is running. When the run has ended, each member of the replica set fetches
+what it lacks until its copy has the committed digest. A member that was removed is replaced by the next
+node in the order of the run's hash; see `croncord.domain.runs.policy`.
+
+This module reacts to commands and to damage as they occur. `croncord.logs.replication.survey` finds what that misses.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import Final, NamedTuple, Protocol
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.protocol.ports import Ledger, LogKey, LogStatus
+from croncord.state.commands import (
+    AnyCommand,
+    ClaimRuns,
+    CloseLogs,
+    ConcludeRuns,
+    FinishRuns,
+    ReconnectRuns,
+    TriggerRun,
+)
+from croncord.state.flow_commands import ContinueFlow
+from croncord.state.ping_commands import AttachPingLog
+from croncord.state.port import Replica
+from croncord.state.state import Outcome
+from croncord.state.worker_orders import members_of
+
+FOLLOW_AFTER_SECONDS: Final = 0.25
+"""Most runs have ended so soon after their time; then one call takes all of their output."""
+_ABOUT_OUTPUT = ClaimRuns | ReconnectRuns | FinishRuns | ConcludeRuns | CloseLogs | AttachPingLog
+
+
+class Follower(Protocol):
+    """What copies an output from other nodes; see `croncord.logs.replication.replicator`."""
+
+    def want(
+        self,
+        key: LogKey,
+        source_nodes: Sequence[str],
+        closed: LogInfo | None,
+        *,
+        starts_in_seconds: float = 0.0,
+        again: bool = False,
+    ) -> None:
+        """Copy from the first source that answers; `closed` tells what a whole copy is.
+
+        Before `starts_in_seconds` there is nothing to copy. `again`: copies were closed when the
+        node that writes it was silent, and it goes on.
+        """
+
+    @property
+    def wanted(self) -> frozenset[LogKey]:
+        """What is being copied and not whole yet."""
+
+
+class Held(Protocol):
+    """What this node holds; see `croncord.logs.output.local`."""
+
+    def status(self, key: LogKey) -> LogStatus | None:
+        """Return what is held of an output, None when nothing or when it is damaged."""
+
+    def is_written(self, key: LogKey) -> bool:
+        """Whether a process of this node writes it."""
+
+    def is_given_up(self, key: LogKey) -> bool:
+        """Whether there was no room for it on this node."""
+
+    def on_damage(self, listener: Callable[[LogKey], None]) -> None:
+        """Call the listener whenever an output turns out to be damaged."""
+
+
+class Need(NamedTuple):
+    """A closed log that this node must hold and has no complete copy of."""
+
+    key: LogKey
+    sources: tuple[str, ...]
+    closed: LogInfo
+    is_deferred: bool
+    """This node wrote it and may still have more than was committed, so it must not be fetched yet."""
+
+
+class CopyKeeper:
+    """Requests copies from the follower as runs are claimed and end."""
+
+    def __init__(
+        self, *, name: str, replica: Replica, ledger: Ledger, follower: Follower, held: Held
+    ) -> None:
+        self._name = name
+        self._replica = replica
+        self._ledger = ledger
+        self._follower = follower
+        self._held = held
+
+    def start(self) -> Callable[[], None]:
+        """Request the logs of active runs and watch for more. Returns a function that stops it."""
+        self._consider(self._replica.state.open_runs.values())
+        self._held.on_damage(self._on_damage)
+        return self._replica.subscribe(self._on_applied)
+
+    def _on_applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+        if outcome.refusal is not None:
+            return
+        if isinstance(command, TriggerRun | ContinueFlow) and command.given is not None:
+            self._consider(run for run in (outcome.value,) if isinstance(run, Run))
+        if isinstance(command, _ABOUT_OUTPUT):
+            open_runs = self._replica.state.open_runs
+            touched = [open_runs[run_id] for run_id in outcome.value if run_id in open_runs]
+            self._consider((*touched, *outcome.rows), at=command.at)
+
+    def _on_damage(self, key: LogKey) -> None:
+        run = self._replica.state.open_runs.get(key.run_id) or self._ledger.get(key.run_id)
+        if run is not None:
+            self._consider([run])
+
+    def _consider(self, runs: Iterable[Run], *, at: datetime | None = None) -> None:
+        """Request what is lacking of these runs. `at` is the time of the command that changed them."""
+        members = members_of(self._replica.state)
+        for run in runs:
+            for need in self.needs(run, members):
+                if not need.is_deferred:
+                    self._follower.want(need.key, need.sources, need.closed)
+            if run.state is RunState.RUNNING and self._name in run.replicas[1:]:
+                self._follow(run, at)
+
+    def _follow(self, run: Run, at: datetime | None) -> None:
+        wait = 0.0 if at is None else (run.due_at - at).total_seconds() + FOLLOW_AFTER_SECONDS
+        back = run.reconnected
+        self._follower.want(
+            LogKey(run.id, run.attempt),
+            run.replicas,
+            None,
+            starts_in_seconds=max(0.0, wait),
+            again=back is not None and back.at >= (run.claimed_at or run.due_at),
+        )
+
+    def needs(self, run: Run, members: Sequence[str]) -> Iterator[Need]:
+        """Yield the closed logs and files of a run that this node must hold and lacks."""
+        for key, replicas, closed in _closed_logs(run):
+            is_own = replicas[:1] == (self._name,)
+            is_repairable = bool(closed.sha256) and (closed.complete or bool(closed.recovered))
+            if (is_own and not is_repairable) or self._is_whole(key, closed):
+                continue
+            now = keepers(key.run_id, replicas, members)
+            if self._name not in now:
+                continue
+            sources = tuple(dict.fromkeys((*replicas, *now)))
+            if key.attempt != run.attempt and not closed.sha256:
+                # Fencing: its writer was declared lost and another attempt took over. What it wrote
+                # after that is not part of the output, so nobody takes anything from it any more.
+                sources = sources[1:]
+            is_deferred = is_own and bool(closed.recovered) and self._may_have_more(key)
+            yield Need(key, sources, closed, is_deferred)
+
+    def _may_have_more(self, key: LogKey) -> bool:
+        """Whether the run is still lost or this node still writes the log; see `logs.rejoined_node`."""
+        run = self._replica.state.lost.get(key.run_id)
+        return (run is not None and run.attempt == key.attempt) or self._held.is_written(key)
+
+    def _is_whole(self, key: LogKey, closed: LogInfo) -> bool:
+        if self._held.is_given_up(key):
+            return True
+        status = self._held.status(key)
+        if status is None:
+            return False
+        if not closed.sha256:
+            return key not in self._follower.wanted
+        return status.complete and status.info.sha256 == closed.sha256
+
+
+def _closed_logs(run: Run) -> Iterator[tuple[LogKey, tuple[str, ...], LogInfo]]:
+    """Yield each log and file stream of a run that no longer grows, with its replica set."""
+    for attempt in run.attempts:
+        key = LogKey(run.id, attempt.number)
+        yield key, attempt.replicas, attempt.log
+        if attempt.files.stored.sha256:
+            yield key.files, attempt.replicas, attempt.files.stored
+    key = LogKey(run.id, run.attempt)
+    if run.files.stored.sha256:
+        yield key.files, run.replicas, run.files.stored
+    if run.given is not None and run.given.files.stored.sha256:
+        yield LogKey(run.given.run, 0).files, run.given.replicas, run.given.files.stored
+    if run.state is not RunState.RUNNING and (run.claimed_at is not None or run.log.sha256):
+        yield key, run.replicas, run.log
