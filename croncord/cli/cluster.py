@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import words
-from croncord.cli.backup import add_backup
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.health import health_of, say_checks, say_sentence
@@ -25,6 +24,7 @@ from croncord.cli.parser import (
 from croncord.cli.wire import path_of
 from croncord.domain.health import counted, has_leader, named, voters_in
 from croncord.errors import FieldError, Invalid, NoLeader
+from croncord.features.backups.cli import add_backup
 
 _NODES_MAX = 30
 

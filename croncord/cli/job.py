@@ -7,7 +7,7 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import job_apply, job_backfill, job_edit, job_run, job_versions, words
+from croncord.cli import job_apply, job_edit, job_run, job_versions, words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.job_checks import note_warnings, with_warnings
@@ -25,6 +25,7 @@ from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one
 from croncord.cli.run import add_run_filters, find_runs, say_runs
 from croncord.cli.wire import path_of
 from croncord.domain.jobs.field_table import unusual
+from croncord.features.backfills import cli as job_backfill
 
 
 def add_parser(nouns: Nouns[Any]) -> None:

@@ -22,7 +22,7 @@ from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden, Invalid
-from croncord.importing.plan import JobChange, in_saving_order, likely_renames, plan
+from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
 
 _MARKS = {
     "create": ("+", "green"),

@@ -10,8 +10,8 @@ from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
-from croncord.importing.crontab_lines import ImportedLine
-from croncord.importing.imported_jobs import ImportedJob, in_order
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.imported_jobs import ImportedJob, in_order
 
 
 class Verdict(NamedTuple):

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from croncord.cli import errors, toml, words
+from croncord.cli import errors, words
 from croncord.cli.calling import connected
 from croncord.cli.client import Client
 from croncord.cli.job_changes import (
@@ -26,7 +26,8 @@ from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError
-from croncord.importing.job_texts import parse
+from croncord.jobfiles import toml_writer
+from croncord.jobfiles.formats import parse
 from croncord.text.files import read_text
 
 
@@ -145,7 +146,7 @@ async def say_saved(client: Client, job: dict[str, Any], done: str, *, as_json: 
 async def _edit_by_hand(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
     """Let the person edit until it is accepted or they give up; None when nothing changed."""
     said = {k: v for k, v in job.items() if k not in READ_ONLY}
-    draft = Draft(_HEADER + toml.table(write_fields(read_job(said))), suffix=".toml")
+    draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(said))), suffix=".toml")
     while True:
         try:
             text = draft.edit()

@@ -15,13 +15,13 @@ from croncord.cli.jobfile import is_job_file, read_jobs
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.run import summary
-from croncord.cli.run_flow import report_workflow
 from croncord.cli.run_log import follow_run
 from croncord.cli.run_start import start
 from croncord.cli.wait_for_run import outcome_of, succeeded, wait_for_all_nodes, wait_until_ended
 from croncord.cli.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError
+from croncord.features.workflows.cli import report_workflow
 
 
 def add_verb_why(verbs: Verbs[Any]) -> None:

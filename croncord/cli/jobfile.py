@@ -15,13 +15,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from croncord.cli import toml
 from croncord.cli.job_fields import read_script
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.domain.model import JobSpec, Parameter
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
-from croncord.importing.job_texts import jobs_in, parse
+from croncord.jobfiles import toml_writer
+from croncord.jobfiles.formats import jobs_in, parse
 from croncord.text.files import pasted_signs, read_text
 
 _KINDS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
@@ -145,4 +145,4 @@ def write_jobs(jobs: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
     fields = [job_fields(job) for job in jobs]
     if as_json:
         return msgspec.json.format(msgspec.json.encode({"jobs": fields}), indent=2).decode() + "\n"
-    return toml.document(fields)
+    return toml_writer.document(fields)

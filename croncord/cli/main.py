@@ -35,25 +35,28 @@ NOUNS: Nouns = {
     "job": Noun("croncord.cli.job", "create, edit and run jobs: schedules, retries, timeouts"),
     "run": Noun("croncord.cli.run", "inspect and control runs: logs, artifacts, workflows (DAGs)"),
     "calendar": Noun(
-        "croncord.cli.calendar", "manage calendars that allow or block runs, such as holidays"
+        "croncord.features.calendars.cli",
+        "manage calendars that allow or block runs, such as holidays",
     ),
     "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
-    "crontab": Noun("croncord.cli.crontab", "migrate jobs from crontabs"),
-    "import": Noun("croncord.cli.import_jobs", "migrate jobs from Cronicle or Dkron"),
+    "crontab": Noun("croncord.features.imports.crontab.cli", "migrate jobs from crontabs"),
+    "import": Noun("croncord.features.imports.cli", "migrate jobs from Cronicle or Dkron"),
     "node": Noun("croncord.cli.node", "list, drain and remove nodes"),
     "cluster": Noun(
         "croncord.cli.cluster", "manage the cluster: health, failover, join tokens, backup, TLS"
     ),
     "user": Noun("croncord.cli.user", "manage users and their roles (RBAC)"),
-    "secret": Noun("croncord.cli.secret", "manage encrypted secrets for jobs"),
-    "notification": Noun("croncord.cli.notification", "manage alerts and notification channels"),
+    "secret": Noun("croncord.features.secrets.cli", "manage encrypted secrets for jobs"),
+    "notification": Noun(
+        "croncord.features.notifications.cli", "manage alerts and notification channels"
+    ),
     "token": Noun("croncord.cli.token", "manage API tokens"),
     "webhook": Noun(
-        "croncord.cli.address",
+        "croncord.features.webhooks.cli",
         "manage webhooks that start jobs, and ping URLs for heartbeats",
         old_name="address",
     ),
-    "audit": Noun("croncord.cli.audit", "show, export or verify the audit log"),
+    "audit": Noun("croncord.features.audit.cli", "show, export or verify the audit log"),
     "doctor": Noun("croncord.cli.doctor", "troubleshoot: run health checks and suggest fixes"),
     "setup-link": Noun(
         "croncord.cli.setup_link", "print a one-time link to set up an admin in the web UI"

@@ -19,14 +19,14 @@ from croncord.cli.output import (
 )
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
 from croncord.cli.run_approval import add_verbs_approval, say_inputs
-from croncord.cli.run_files import add_verb_files
-from croncord.cli.run_flow import add_verbs_flow
 from croncord.cli.run_log import add_verb_log
-from croncord.cli.run_search import add_verb_search
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.cli.wait_for_run import wait_until_ended
 from croncord.cli.wire import path_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.features.artifacts.cli import add_verb_files
+from croncord.features.search.cli import add_verb_search
+from croncord.features.workflows.cli import add_verbs_flow
 
 _SHOWN = 30
 

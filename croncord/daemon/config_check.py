@@ -17,10 +17,10 @@ from croncord.daemon.data_dir import DataDir, cluster_secret
 from croncord.daemon.ownership import acting_as, check_access, other_service_user
 from croncord.daemon.renewal import node_tls
 from croncord.errors import ConfigError, CronCordError
+from croncord.features.sso.oidc import OidcProvider
 from croncord.net.addresses import split_address
 from croncord.node.host.listeners import is_held_through
 from croncord.node.vault import SecretVault
-from croncord.oidc.provider import OidcProvider
 from croncord.text.os_errors import cannot_listen
 
 

@@ -45,6 +45,8 @@ from croncord.daemon.role_change import become_worker
 from croncord.daemon.service_manager import ServiceManager
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
+from croncord.features.notifications.tasks import notify_parts
+from croncord.features.sso.oidc import OidcProvider
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditFiller
@@ -72,8 +74,6 @@ from croncord.node.process.syntax_check import SyntaxChecker
 from croncord.node.shim.kill import boot_id
 from croncord.node.vault import SecretVault
 from croncord.node.worker.session_secrets import OrderSecrets
-from croncord.notify.parts import notify_parts
-from croncord.oidc.provider import OidcProvider
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher

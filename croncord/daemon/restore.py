@@ -16,7 +16,6 @@ from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 
-from croncord.cli.backup import described, say_backup
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
@@ -34,6 +33,7 @@ from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, StoreError
+from croncord.features.backups.cli import described, say_backup
 from croncord.logs.history.job_limits import Keep
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install

@@ -5,8 +5,8 @@ from collections import defaultdict
 from croncord.clock.pacing import paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import AddressPurpose, Token
+from croncord.features.webhooks.service import JobAddressService
 from croncord.service.caller import Caller
-from croncord.service.job_addresses import JobAddressService
 from croncord.service.state_client import StateClient
 from croncord.service.views import View
 

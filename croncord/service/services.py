@@ -6,6 +6,22 @@ from croncord.clock import Clock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.domain.backup_format import CA_SECRET_NAME
+from croncord.features.audit.service import AuditService
+from croncord.features.audit.verification import AuditVerifier
+from croncord.features.backfills.service import BackfillService
+from croncord.features.backups.service import BackupService
+from croncord.features.calendars.feeds import CalendarFeeds
+from croncord.features.calendars.ical_reader import CalendarReader
+from croncord.features.calendars.service import CalendarService
+from croncord.features.drills.service import DrillService, Freezer
+from croncord.features.heartbeats.service import PingService
+from croncord.features.imports.service import ImportService
+from croncord.features.notifications.service import NotificationService
+from croncord.features.saved_views.service import SavedViewService
+from croncord.features.search.service import SearchService
+from croncord.features.secrets.service import SecretService
+from croncord.features.sso.service import ProviderSignIn
+from croncord.features.webhooks.service import JobAddressService
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
@@ -13,23 +29,13 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.access import AccessService
 from croncord.service.admission import AdmissionService
 from croncord.service.approvals import ApprovalService
-from croncord.service.audit import AuditService
 from croncord.service.audit_events import AuditEvents
-from croncord.service.audit_verify import AuditVerifier
-from croncord.service.backfills import BackfillService
-from croncord.service.backup import BackupService
-from croncord.service.calendar_feeds import CalendarFeeds
-from croncord.service.calendar_reader import CalendarReader
-from croncord.service.calendars import CalendarService
 from croncord.service.caller import Caller
 from croncord.service.cluster import ClusterService
 from croncord.service.created_credentials import CreatedCredentialsService
-from croncord.service.drills import DrillService, Freezer
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.flows import FlowService
 from croncord.service.given_files import GivenFilesService
-from croncord.service.imports import ImportService
-from croncord.service.job_addresses import JobAddressService
 from croncord.service.job_check import SyntaxCheck
 from croncord.service.jobs import JobService
 from croncord.service.join_tokens import JoinTokenService
@@ -39,16 +45,10 @@ from croncord.service.membership import MembershipService
 from croncord.service.metrics import MetricsService
 from croncord.service.node_secrets import NodeSecretsService
 from croncord.service.node_trust import NodeTrustService
-from croncord.service.notifications import NotificationService
 from croncord.service.patterns import PatternChecker
 from croncord.service.people import PeopleService
-from croncord.service.pings import PingService
-from croncord.service.provider_sign_in import ProviderSignIn
 from croncord.service.reruns import RerunService
 from croncord.service.runs import RunService
-from croncord.service.saved_views import SavedViewService
-from croncord.service.search import SearchService
-from croncord.service.secrets import SecretService
 from croncord.service.state_client import StateClient
 from croncord.service.timeline import TimelineService
 from croncord.service.trials import TrialService

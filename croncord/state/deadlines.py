@@ -2,7 +2,7 @@
 """Tracks which jobs with a deadline lack a success, including those whose run was never created.
 
 A run that ends without success leaves an `Unmet` entry for its job and for the jobs downstream of it.
-The leader turns due times into deadlines, because that needs time zones: see `croncord.notify.deadlines`.
+The leader turns due times into deadlines, because that needs time zones: see `croncord.features.notifications.alerts.sla`.
 """
 
 from collections.abc import Callable, Iterator

@@ -25,8 +25,8 @@ from yarl import URL
 from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.errors import OutcomeUnknown, Unreachable
+from croncord.features.notifications.channels.webhook import DeliveryError, post_json
 from croncord.net import http_client
-from croncord.notify.webhook import DeliveryError, post_json
 
 pytestmark = pytest.mark.cluster
 

@@ -27,12 +27,15 @@ else:  # a test that only needs the targets
 with _instrumented:
     import msgspec
 
-    from croncord.calendar_files import Request
-    from croncord.crontab.reader import read_crontab
     from croncord.domain.jobs.validation import read_job
     from croncord.domain.runs.annotations import MessageReader
     from croncord.errors import CronCordError
-    from croncord.importing.job_texts import parse
+    from croncord.features.calendars import ical_worker
+    from croncord.features.calendars.ical_files import Request
+    from croncord.features.imports.crontab.reader import read_crontab
+    from croncord.features.imports.existing_jobs import ExistingJobs
+    from croncord.features.imports.service import Around, ImportWish, read_text
+    from croncord.jobfiles.formats import parse
     from croncord.logs.output.blocks import BlockHeader, decode_block, decode_header, encode_block
     from croncord.net.peer_auth import PeerVerifier
     from croncord.protocol.log_frames import decode_frames, encode_frame, gap_bytes
@@ -40,9 +43,6 @@ with _instrumented:
     from croncord.schedule import as_typed, instant_in, next_times
     from croncord.schedule.check import check_schedule
     from croncord.schedule.explain import explain
-    from croncord.service import calendar_worker
-    from croncord.service.existing_jobs import ExistingJobs
-    from croncord.service.imports import Around, ImportWish, read_text
     from croncord.state import commands
     from croncord.state.apply import apply
     from croncord.state.envelope import request_id_of, seal, unseal
@@ -124,7 +124,7 @@ def crontab(data: bytes) -> None:
 
 def calendar(data: bytes) -> None:
     request = Request(data, "Europe/Berlin", NOW)
-    calendar_worker.answer(msgspec.msgpack.encode(request))
+    ical_worker.answer(msgspec.msgpack.encode(request))
 
 
 def job(data: bytes) -> None:

@@ -10,9 +10,9 @@ from cluster_world import SimulatedNode, World
 from workflow_history import Notification
 
 from croncord.errors import OutcomeUnknown
+from croncord.features.notifications.channels.webhook import Receipt
+from croncord.features.notifications.notifier import Notifier
 from croncord.node.vault import SecretVault
-from croncord.notify.notifier import Notifier
-from croncord.notify.webhook import Receipt
 from croncord.service import Services
 
 CALL_SECONDS = 15.0

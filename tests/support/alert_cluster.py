@@ -9,9 +9,9 @@ from croncord.domain.model import Dependency
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.notifications.text import headline
 from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.notify.deadlines import Deadlines
-from croncord.notify.expecting import Expectations
-from croncord.notify.notifier import alarms
+from croncord.features.notifications.alerts.missed_runs import Expectations
+from croncord.features.notifications.alerts.sla import Deadlines
+from croncord.features.notifications.notifier import alarms
 from croncord.state.commands import PauseJob
 from croncord.state.endings import end_run
 from croncord.state.notify_commands import PutChannel, SetNotifySettings

@@ -12,8 +12,8 @@ from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
-from croncord.notify.notifier import Notifier
-from croncord.notify.webhook import DeliveryError, Receipt
+from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
+from croncord.features.notifications.notifier import Notifier
 from croncord.raft.solo import SoloReplica
 from croncord.state.commands import (
     Assignment,

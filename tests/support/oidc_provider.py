@@ -22,7 +22,7 @@ from yarl import URL
 
 from croncord.clock import SystemClock
 from croncord.config.settings import load_settings
-from croncord.oidc.provider import OidcProvider
+from croncord.features.sso.oidc import OidcProvider
 
 CLIENT, CLIENT_SECRET = "croncord", "what only the client knows"
 KEY = rsa.generate_private_key(public_exponent=65537, key_size=2048)

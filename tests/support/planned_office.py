@@ -7,9 +7,9 @@ from sample_services import ADMIN, Office, fast_directory
 
 from croncord.clock import ManualClock
 from croncord.domain.runs.lifecycle import RunState
-from croncord.notify.deadlines import Deadlines
-from croncord.notify.expecting import Expectations
-from croncord.notify.notifier import alarms
+from croncord.features.notifications.alerts.missed_runs import Expectations
+from croncord.features.notifications.alerts.sla import Deadlines
+from croncord.features.notifications.notifier import alarms
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.scheduler.planner import PlannerInput, PlannerTimeouts, plan
 from croncord.state.commands import Claim, ClaimRuns

@@ -16,6 +16,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo
+from croncord.features.notifications import service as notifications
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -24,7 +25,7 @@ from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.raft.solo import SoloReplica
-from croncord.service import Caller, Services, notifications
+from croncord.service import Caller, Services
 from croncord.service.passwords import Cost, hash_password
 from croncord.state.access_commands import PutToken, PutUser
 from croncord.state.commands import (

@@ -4,9 +4,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.calendar_files import calendar_text
 from croncord.errors import Invalid
-from croncord.service.calendar_reader import CalendarReader
+from croncord.features.calendars.ical_files import calendar_text
+from croncord.features.calendars.ical_reader import CalendarReader
 
 NOW = datetime(2026, 12, 18, tzinfo=UTC)
 HOLIDAY = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nSUMMARY:Allerheiligé\nDTSTART;VALUE=DATE:20271101\n{}END:VEVENT\nEND:VCALENDAR\n"

@@ -18,9 +18,9 @@ from notice_servers import http_sink
 from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.errors import Unreachable
+from croncord.features.notifications.channels.command import run_command
+from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.net.http_client import CallError, call, read_body, tls_context
-from croncord.notify.command import run_command
-from croncord.notify.webhook import DeliveryError
 from croncord.tls.trust import with_common_rules
 
 MIB = 2**20

@@ -1,6 +1,6 @@
 """The kinds of channels: what each is called, what it needs to be told, and how fast it may be given notices.
 
-Command line, form, documentation and services read it here. `croncord.notify.sinks` knows how each is spoken to.
+Command line, form, documentation and services read it here. `croncord.features.notifications.channels.dispatch` knows how each is spoken to.
 """
 
 from collections.abc import Mapping

@@ -7,8 +7,8 @@ import msgspec
 from croncord.domain.auth.credentials import Grant, Scope
 from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
-from croncord.service.backfills import BackfillView
-from croncord.service.calendars import CalendarView
+from croncord.features.backfills.service import BackfillView
+from croncord.features.calendars.service import CalendarView
 from croncord.service.edits import TickChanges
 from croncord.service.next_run import NextView
 from croncord.service.node_views import NodeView

@@ -3,7 +3,7 @@
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.backup import BackupOrder
+from croncord.features.backups.service import BackupOrder
 from croncord.service.cluster import ClusterView
 from croncord.service.level import LevelView
 from croncord.service.node_trust import NodeKeyPolicy, NodeKeysView

@@ -5,7 +5,7 @@ from datetime import datetime
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.backfills import BackfillView
+from croncord.features.backfills.service import BackfillView
 from croncord.web.api.answers import BackfillList, WhyAnswer
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.api.jobs import JOB

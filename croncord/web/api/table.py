@@ -1,16 +1,21 @@
 """All endpoints of the API, in the order in which they are published."""
 
+from croncord.features.artifacts import api as files
+from croncord.features.audit import api as audit
+from croncord.features.calendars import api as calendars
+from croncord.features.heartbeats import api as pings
+from croncord.features.imports import api as imports
+from croncord.features.notifications import api as notifications
+from croncord.features.saved_views import api as saved_views
+from croncord.features.search import api as search
+from croncord.features.secrets import api as secrets
+from croncord.features.webhooks import api as job_addresses
+from croncord.features.workflows import api as flows
 from croncord.web.api import (
     access,
-    audit,
-    calendars,
     cluster,
     events,
-    files,
-    flows,
     health,
-    imports,
-    job_addresses,
     job_checks,
     job_questions,
     jobs,
@@ -18,13 +23,8 @@ from croncord.web.api import (
     logs,
     metrics,
     nodes,
-    notifications,
-    pings,
     runs,
-    saved_views,
     schedule,
-    search,
-    secrets,
     timeline,
 )
 from croncord.web.api.endpoint import Endpoint

@@ -2,37 +2,37 @@
 
 from aiohttp import web
 
+from croncord.features.audit.pages import AuditPage
+from croncord.features.calendars.pages import CalendarPages
+from croncord.features.drills.pages import DrillPage
+from croncord.features.imports.pages import ImportPage
+from croncord.features.notifications.pages import NotificationPages
+from croncord.features.saved_views.pages import SavedViewPages
+from croncord.features.search.pages import LogSearch
+from croncord.features.sso.pages import ProviderDoor
+from croncord.features.webhooks.pages import JobAddressesPage
+from croncord.features.workflows.pages import FlowPage
 from croncord.protocol.ports import RunLogs
 from croncord.service import Services
-from croncord.web.pages.audit import AuditPage
 from croncord.web.pages.bulk import BulkPages
-from croncord.web.pages.calendars import CalendarPages
 from croncord.web.pages.cluster import ClusterPage
 from croncord.web.pages.day import DayPage
-from croncord.web.pages.drill import DrillPage
 from croncord.web.pages.edit import JobEditor
 from croncord.web.pages.find import FindPage
-from croncord.web.pages.flow import FlowPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
-from croncord.web.pages.imports import ImportPage
 from croncord.web.pages.job import JobPage
-from croncord.web.pages.job_addresses import JobAddressesPage
 from croncord.web.pages.jobs import JobList
 from croncord.web.pages.live import ChangeStream, SharedPages
 from croncord.web.pages.login import Door
-from croncord.web.pages.logs import LogSearch
 from croncord.web.pages.nodes import NodePages
-from croncord.web.pages.notifications import NotificationPages
 from croncord.web.pages.output import OutputStream
 from croncord.web.pages.overview import Overview
 from croncord.web.pages.preferences import Chrome
 from croncord.web.pages.problem import render_error
-from croncord.web.pages.provider import ProviderDoor
 from croncord.web.pages.repeated_parameters import check_repeated_parameters
 from croncord.web.pages.run import RunPage
 from croncord.web.pages.run_with import RunWithPage
 from croncord.web.pages.runs import RunList
-from croncord.web.pages.saved_views import SavedViewPages
 from croncord.web.pages.settings import SettingsPages
 from croncord.web.pages.versions import VersionPage
 from croncord.web.pages.why import WhyPage

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
+from croncord.features.saved_views.pages import views_of
 from croncord.service.caller import Caller
 from croncord.service.jobs import JOB_STATES
 from croncord.service.views import Json
@@ -15,7 +16,6 @@ from croncord.web.durations import usual
 from croncord.web.pages.frame import Choices, Frame
 from croncord.web.pages.history import history
 from croncord.web.pages.paging import SIZE, shown
-from croncord.web.pages.saved_views import views_of
 from croncord.web.query import (
     JOB_FILTERS,
     JobSearch,

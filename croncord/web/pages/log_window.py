@@ -27,7 +27,7 @@ class Wanted(NamedTuple):
     hit: int = 1
     """Which of the lines found, from 1."""
     at: int = -1
-    """The byte whose line is shown, as `croncord.service.search` gives it; -1 for none."""
+    """The byte whose line is shown, as `croncord.features.search.service` gives it; -1 for none."""
     stream: str = ""
     """The only stream that `at` counts; empty for what the process wrote to both."""
     lines: int = WINDOW_LINES

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
+from croncord.features.saved_views.pages import views_of
 from croncord.service.filters import values_of
 from croncord.service.runs import Skipped
 from croncord.web import auth
@@ -14,7 +15,6 @@ from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.moment import moment
 from croncord.web.pages.paging import SIZE, shown
-from croncord.web.pages.saved_views import views_of
 from croncord.web.query import RUN_FILTERS
 
 _WORDS: dict[str, dict[str, str]] = {

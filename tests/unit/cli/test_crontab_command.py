@@ -4,10 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from croncord.cli import crontab_files
-from croncord.cli.crontab_files import find_crontabs, machine_zone
-from croncord.crontab import CRONS
 from croncord.errors import ConfigError
+from croncord.features.imports.crontab import CRONS, host_files
+from croncord.features.imports.crontab.host_files import find_crontabs, machine_zone
 
 SYSSTAT = """\
 # comment
@@ -159,11 +158,11 @@ def test_the_place_of_a_crontab_says_whose_it_is_and_which_cron_reads_it(
     tmp_path, monkeypatch, place, system, user, cron, told
 ):
     monkeypatch.setattr(
-        crontab_files, "SYSTEM_FILES", (f"{tmp_path}/etc/crontab", f"{tmp_path}/etc/cron.d")
+        host_files, "SYSTEM_FILES", (f"{tmp_path}/etc/crontab", f"{tmp_path}/etc/cron.d")
     )
     spools = {f"{tmp_path}/spool": "", f"{tmp_path}/tabs": "cronie"}
-    monkeypatch.setattr(crontab_files, "_SPOOLS", spools)
-    monkeypatch.setattr(crontab_files, "machine_cron", lambda: CRONS["debian"])
+    monkeypatch.setattr(host_files, "_SPOOLS", spools)
+    monkeypatch.setattr(host_files, "machine_cron", lambda: CRONS["debian"])
     path = tmp_path / place
     path.parent.mkdir(parents=True)
     path.write_text("")
@@ -191,15 +190,15 @@ def test_the_zone_of_the_machine_is_found_as_the_system_keeps_it(
         localtime.symlink_to(Path(link))
     if file:
         timezone.write_text(file)
-    monkeypatch.setattr(crontab_files, "_ZONE_LINK", localtime)
-    monkeypatch.setattr(crontab_files, "_ZONE_FILE", timezone)
+    monkeypatch.setattr(host_files, "_ZONE_LINK", localtime)
+    monkeypatch.setattr(host_files, "_ZONE_FILE", timezone)
     assert machine_zone() == zone
 
 
 def test_a_machine_that_does_not_tell_its_zone_makes_the_person_name_it(tmp_path, monkeypatch):
     (tmp_path / "localtime").write_bytes(b"TZif2")
-    monkeypatch.setattr(crontab_files, "_ZONE_LINK", tmp_path / "localtime")
-    monkeypatch.setattr(crontab_files, "_ZONE_FILE", tmp_path / "timezone")
+    monkeypatch.setattr(host_files, "_ZONE_LINK", tmp_path / "localtime")
+    monkeypatch.setattr(host_files, "_ZONE_FILE", tmp_path / "timezone")
     with pytest.raises(ConfigError) as caught:
         machine_zone()
     assert "--tz" in caught.value.hint

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from croncord.cli import crontab_files, crontab_pam
-from croncord.crontab import CRONS
-from croncord.crontab.credentials import looks_like_credential
-from croncord.crontab.pam_limits import UnixUser
+from croncord.features.imports.crontab import CRONS, host_files
+from croncord.features.imports.crontab.credentials import looks_like_credential
+from croncord.features.imports.crontab.pam import host as crontab_pam
+from croncord.features.imports.crontab.pam.limits import UnixUser
 
 USERS = {
     "root": UnixUser("root", 0, 0, {0: "root", 30: "dba"}, "/root", "/bin/bash"),
@@ -76,10 +76,10 @@ def host(tmp_path, monkeypatch, croncord, node):
     root = tmp_path / "host"
     monkeypatch.setattr(crontab_pam, "ROOT", root)
     monkeypatch.setattr(crontab_pam, "find_user", USERS.get)
-    monkeypatch.setattr(crontab_files, "find_user", USERS.get)
-    monkeypatch.setattr(crontab_files, "SYSTEM_FILES", (f"{root}/etc/cron.d",))
-    monkeypatch.setattr(crontab_files, "_SPOOLS", {f"{root}/spool": ""})
-    monkeypatch.setattr(crontab_files, "machine_cron", lambda: CRONS["debian"])
+    monkeypatch.setattr(host_files, "find_user", USERS.get)
+    monkeypatch.setattr(host_files, "SYSTEM_FILES", (f"{root}/etc/cron.d",))
+    monkeypatch.setattr(host_files, "_SPOOLS", {f"{root}/spool": ""})
+    monkeypatch.setattr(host_files, "machine_cron", lambda: CRONS["debian"])
     host = Host(root, croncord, node)
     host.write(DEBIAN)
     return host

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from croncord.cli.jobfile import names_left_out, read_jobs, write_jobs
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import ConfigError, Invalid
-from croncord.importing.job_texts import parse
+from croncord.jobfiles.formats import parse
 from croncord.service.views import spec_json
 
 

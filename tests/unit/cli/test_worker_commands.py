@@ -18,8 +18,8 @@ from sample_workers import (
 )
 
 from croncord.cli import node_trust
+from croncord.features.secrets.key_rotation import reseal
 from croncord.node.vault import SecretVault
-from croncord.service.resealing import reseal
 from croncord.service.state_client import StateClient
 from croncord.state.commands import PutNode, RemoveNode
 

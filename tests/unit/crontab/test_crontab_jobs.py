@@ -2,8 +2,15 @@
 
 import pytest
 
-from croncord.crontab import CRONS, Entry, Refusal, describe, job_fields, read_crontab
 from croncord.domain.jobs.validation import read_job
+from croncord.features.imports.crontab import (
+    CRONS,
+    Entry,
+    Refusal,
+    describe,
+    job_fields,
+    read_crontab,
+)
 from croncord.schedule import check_schedule
 
 USUAL = {"SHELL": "/bin/sh", "PATH": "/usr/bin:/bin"}

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from linear_cost import assert_linear
 
-from croncord.crontab import (
+from croncord.features.imports.crontab import (
     CRONS,
     Assignment,
     Entry,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from croncord.crontab import Entry, read_crontab
-from croncord.crontab.command import script, split_percent
+from croncord.features.imports.crontab import Entry, read_crontab
+from croncord.features.imports.crontab.command import script, split_percent
 
 
 def only(text, *, system=False):

@@ -26,6 +26,7 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden
+from croncord.features.backups.service import BackupOrder
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -33,7 +34,6 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import read_snapshot
-from croncord.service.backup import BackupOrder
 from croncord.state.image import decode_image
 
 SECRET = "the cluster secret"

@@ -7,9 +7,9 @@ from dateutil.rrule import rrulestr
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.ical import AHEAD, BACK, read_periods
 from croncord.domain.model import PERIODS_MAX
 from croncord.errors import Invalid
+from croncord.features.calendars.ical import AHEAD, BACK, read_periods
 
 NOW = datetime(2026, 12, 18, tzinfo=UTC)
 LONG_AGO = datetime.fromisoformat("1985-01-01")

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from croncord.errors import ConfigError
-from croncord.importing import read_cronicle
+from croncord.features.imports.sources import read_cronicle
 
 SHELL = {"id": "shellplug", "title": "Shell Script", "enabled": 1, "command": "bin/shell-plugin.js"}
 GENERAL = {"id": "general", "title": "General", "enabled": 1, "max_children": 0}

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.errors import ConfigError
-from croncord.importing import read_dkron
+from croncord.features.imports.sources import read_dkron
 from croncord.schedule import next_times
 
 NOW = datetime(2026, 11, 24, 12, 30, tzinfo=UTC)

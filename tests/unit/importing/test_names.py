@@ -1,7 +1,7 @@
 """Names that other schedulers allow become names that jobs may have."""
 
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
-from croncord.importing.found import free_name
+from croncord.features.imports.source_job import free_name
 
 
 def test_an_imported_name_is_one_that_a_job_may_have():

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from croncord.importing.cronicle import read_cronicle
-from croncord.importing.dkron_schedule import read_schedule
-from croncord.importing.found import Refused
-from croncord.importing.timing import WallTimes
+from croncord.features.imports.cronicle.events import read_cronicle
+from croncord.features.imports.dkron.schedule import read_schedule
+from croncord.features.imports.source_job import Refused
+from croncord.features.imports.timing import WallTimes
 from croncord.schedule import next_times, zone_info
 
 NOW = datetime(2026, 11, 24, 12, 30, 15, tzinfo=UTC)

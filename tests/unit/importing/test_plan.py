@@ -4,7 +4,7 @@ import pytest
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import script_sha256
 from croncord.errors import Invalid
-from croncord.importing.plan import plan
+from croncord.jobfiles.plan import plan
 from croncord.service.views import spec_json
 
 

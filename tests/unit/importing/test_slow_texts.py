@@ -10,9 +10,9 @@ from contextlib import suppress
 import pytest
 
 from croncord.errors import CronCordError
-from croncord.importing.dkron_schedule import go_seconds
-from croncord.importing.found import Refused
-from croncord.importing.job_texts import kind_of, parse
+from croncord.features.imports.dkron.schedule import go_seconds
+from croncord.features.imports.source_job import Refused
+from croncord.jobfiles.formats import kind_of, parse
 from croncord.node.process.syntax_check import SyntaxChecker
 
 KEYS = ",".join(f'"key{n}": 1' for n in range(10_000))

@@ -12,9 +12,13 @@ from notifier_cluster import Seat
 from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
 from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
-from croncord.notify.alertmanager import LIFETIME, RESEND_SECONDS, Alertmanagers
-from croncord.notify.chats import Address
-from croncord.notify.webhook import DeliveryError
+from croncord.features.notifications.channels.alertmanager import (
+    LIFETIME,
+    RESEND_SECONDS,
+    Alertmanagers,
+)
+from croncord.features.notifications.channels.chats import Address
+from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.state.commands import DecideApproval, DeleteJob, TriggerRun
 from croncord.state.notify_commands import DeleteChannel, RaiseAlarms, SetNotifySettings
 from croncord.state.notify_tables import NOTIFY_KEY

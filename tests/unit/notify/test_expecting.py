@@ -6,8 +6,8 @@ import pytest
 from builders import Cluster
 
 from croncord.domain.model import CalendarSpec
-from croncord.notify import expecting
-from croncord.notify.expecting import Expectations
+from croncord.features.notifications.alerts import missed_runs
+from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.state.commands import PutCalendar
 
 HOUR = 3600
@@ -47,7 +47,7 @@ def test_only_silence_that_the_schedule_does_not_make_counts(
 
 
 def test_closed_days_do_not_count_however_many_ticks_they_have(monkeypatch):
-    monkeypatch.setattr(expecting, "_AT_ONCE", 10)
+    monkeypatch.setattr(missed_runs, "_AT_ONCE", 10)
     cluster = Cluster()
     cluster.now = day("Mon 00:00:00")
     calendar = CalendarSpec(name="rest", weekdays=("wed", "thu"))

@@ -11,7 +11,7 @@ from croncord.domain.model import Dependency, Notify
 from croncord.domain.notifications.text import link_to
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.external import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
-from croncord.notify.external_runs import ping_url_checks
+from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 from croncord.state.commands import DeleteJob, ReportRun
 from croncord.state.ping_commands import CheckExternalRuns, RecordPing

@@ -21,10 +21,10 @@ from croncord.domain.notifications.model import (
     Smtp,
     SmtpOAuth,
 )
+from croncord.features.notifications.channels import mail
+from croncord.features.notifications.channels.dispatch import Senders
+from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
-from croncord.notify import mail
-from croncord.notify.sinks import Senders
-from croncord.notify.webhook import DeliveryError
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 

@@ -11,10 +11,10 @@ from sample_services import CLUSTER_SECRET
 from waiting import eventually
 
 from croncord.domain.notifications.model import Channel, NotifySettings, Smtp
+from croncord.features.notifications.alerts.quorum import QuorumAlarm
+from croncord.features.notifications.channels import smtp
+from croncord.features.notifications.channels.dispatch import Senders
 from croncord.node.vault import SecretVault
-from croncord.notify import smtp
-from croncord.notify.quorum_alarm import QuorumAlarm
-from croncord.notify.sinks import Senders
 from croncord.state.notify_commands import PutChannel, SendTest, SetNotifySettings
 
 A, B, C = EVERYONE = ("a@example.com", "b@example.com", "c@example.com")

@@ -8,7 +8,7 @@ from builders import NOON
 from notifier_cluster import DOWN, HURRIED, REFUSED
 
 from croncord.domain.notifications.model import Notify
-from croncord.notify.webhook import DeliveryError
+from croncord.features.notifications.channels.webhook import DeliveryError
 
 PARTLY = DeliveryError(
     "450", reached=True, left=("ada@example.com",), refused="rejected for gone@example.com: 550"

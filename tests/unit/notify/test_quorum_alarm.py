@@ -9,8 +9,8 @@ from notifier_cluster import DOWN, Seat, Sink, open_stage
 
 from croncord.domain.notifications.model import Heartbeat as HeartbeatRule
 from croncord.domain.notifications.model import NotifySettings
-from croncord.notify.heartbeat import Heartbeat
-from croncord.notify.quorum_alarm import QuorumAlarm
+from croncord.features.notifications.alerts.quorum import QuorumAlarm
+from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.state.notify_commands import SetNotifySettings
 
 

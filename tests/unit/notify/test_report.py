@@ -10,7 +10,7 @@ from notifier_cluster import open_stage
 from croncord.domain.notifications.model import Channel, NotifySettings, ReportPlan
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
-from croncord.notify.report import Tally, WeeklyReport, last_due, words
+from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, words
 from croncord.state.notify_commands import PutChannel, SetNotifySettings
 
 

@@ -18,9 +18,9 @@ from croncord.domain.notifications.model import (
     NotifySettings,
 )
 from croncord.domain.runs.approval_text import input_lines
+from croncord.features.notifications.channels.dispatch import SERVICES, Senders
+from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
-from croncord.notify.sinks import SERVICES, Senders
-from croncord.notify.webhook import DeliveryError
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
 

@@ -7,7 +7,7 @@ from why_cluster import RowsInMemory
 from croncord.domain.notifications.model import Notify
 from croncord.domain.notifications.text import headline
 from croncord.errors import NoLeader
-from croncord.notify.unusual import UnusualRuns
+from croncord.features.notifications.alerts.anomalies import UnusualRuns
 
 DAY = 86400
 

@@ -10,10 +10,10 @@ from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR
 from croncord.domain.auth.credentials import Grant, JobAddress, Token
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, Forbidden
+from croncord.features.heartbeats.service import Body
 from croncord.service import Caller
 from croncord.service.job_check import JobChanges
 from croncord.service.people import sha256
-from croncord.service.pings import Body
 from croncord.state.access_commands import PutJobAddress
 
 SECOND_ADMIN = Caller("user:cy", "admin", "")

@@ -15,9 +15,9 @@ from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.audit.verification import PROBLEMS_LISTED, ChainCheck, parse_anchor
 from croncord.errors import Conflict, Forbidden, Unreachable
+from croncord.features.audit.verification import AuditVerifier
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditFiller
-from croncord.service.audit_verify import AuditVerifier
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import RemoveUser
 from croncord.state.image import decode_image, encode_image

@@ -10,8 +10,8 @@ from sample_services import ADMIN, OPERATOR
 from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.notifications.text import headline
 from croncord.errors import Forbidden, Invalid
+from croncord.features.calendars import feeds as calendar_feeds
 from croncord.node.vault import SecretVault
-from croncord.service import calendar_feeds
 from croncord.state.notify_commands import SetNotifySettings
 
 FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20{}0101\nEND:VEVENT\nEND:VCALENDAR\n"

@@ -8,9 +8,9 @@ from sample_services import ADMIN, VIEWER
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
+from croncord.features.imports.service import ImportWish
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
-from croncord.service.imports import ImportWish
 from croncord.service.job_check import JobChanges
 from croncord.state.commands import DrainNode
 from croncord.state.state import ClusterState

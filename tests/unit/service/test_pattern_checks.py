@@ -12,8 +12,8 @@ from waiting import eventually
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
 from croncord.errors import Invalid, NotReady
+from croncord.features.imports.service import ImportWish
 from croncord.service import Caller
-from croncord.service.imports import ImportWish
 
 MARK = "from-a-user"
 SLOW = "(?i)" + "[\u0100-\uffff]" * 95

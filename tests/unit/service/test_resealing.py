@@ -18,8 +18,8 @@ from croncord.domain.notifications.model import (
     SMTP_SEAL,
 )
 from croncord.errors import Forbidden
+from croncord.features.secrets.key_rotation import keep_worker_keys_current, reseal
 from croncord.node.vault import SecretVault
-from croncord.service.resealing import keep_worker_keys_current, reseal
 from croncord.state.access_commands import Reseal, Resealed
 from croncord.state.commands import PutCalendar
 from croncord.state.sealed_values import sealed_values

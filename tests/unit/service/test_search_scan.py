@@ -9,7 +9,8 @@ from waiting import eventually
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import RunState
-from croncord.service import Caller, search
+from croncord.features.search import service as search
+from croncord.service import Caller
 
 TEAM = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(role="viewer", tags=("team",)),))
 

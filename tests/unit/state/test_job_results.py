@@ -13,7 +13,7 @@ from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.outcome import group_outcome
 from croncord.domain.runs.record import Run, run_id
-from croncord.notify.report import not_recovered
+from croncord.features.notifications.weekly_report import not_recovered
 from croncord.state.commands import PutNode, RequestKill
 from croncord.state.failing_jobs import failure_of
 from croncord.state.snapshot import decode_state, encode_state

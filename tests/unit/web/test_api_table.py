@@ -12,8 +12,8 @@ from left_files import leave
 from sample_services import ADMIN, OPERATOR, PASSWORD
 from sample_workers import introduce, join
 
+from croncord.features.webhooks.service import Started
 from croncord.protocol.ports import LogKey
-from croncord.service.job_addresses import Started
 from croncord.web.api.openapi import describe
 from croncord.web.api.table import ENDPOINTS
 

@@ -14,8 +14,8 @@ from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
+from croncord.features.audit.service import AuditFilter
 from croncord.service import access as access_module
-from croncord.service.audit import AuditFilter
 from croncord.service.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
     INTERVAL_SECONDS,

@@ -1,6 +1,6 @@
 from page_visitor import check_html
 
-from croncord.web.pages.drill import account
+from croncord.features.drills.pages import account
 
 
 def row(**fields):

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from croncord.web.flow_picture import BOX_HEIGHT, BOX_WIDTH, PARTS_MAX, flow_picture
+from croncord.features.workflows.graph import BOX_HEIGHT, BOX_WIDTH, PARTS_MAX, flow_picture
 
 
 def parts(**after):

@@ -12,8 +12,8 @@ from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
+from croncord.features.imports.service import JOBS_MAX, ImportWish
 from croncord.service.caller import Caller
-from croncord.service.imports import JOBS_MAX, ImportWish
 
 CRONICLE = Path(__file__).parents[2] / "data" / "import" / "cronicle.txt"
 CRONTAB = """\

@@ -18,7 +18,7 @@ from oidc_provider import (
 from test_provider_sign_in import come_in, users, visiting_staff
 
 from croncord.errors import Unauthenticated
-from croncord.oidc.id_token import read_id_token
+from croncord.features.sso.id_token import read_id_token
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
 from croncord.domain.notifications.model import JOB_KINDS
-from croncord.service import notifications
+from croncord.features.notifications import service as notifications
 from croncord.state.notify_commands import DeliveryResult, RecordDeliveries, SendTest
 
 HERE = "/settings/notifications"

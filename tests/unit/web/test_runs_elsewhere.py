@@ -12,7 +12,7 @@ from web_clients import door_to
 from croncord.clock import ManualClock
 from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import StoreError
-from croncord.service.pings import BODY_BYTES_MAX
+from croncord.features.heartbeats.service import BODY_BYTES_MAX
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 

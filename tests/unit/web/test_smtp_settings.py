@@ -6,7 +6,7 @@ from sample_services import ADMIN
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
-from croncord.service import notifications
+from croncord.features.notifications import service as notifications
 from croncord.state.notify_commands import RecordDeliveries
 from croncord.state.sealed_values import sealed_values
 

@@ -8,7 +8,7 @@ from sample_services import ADMIN
 from waiting import eventually
 
 from croncord.domain.runs.outcome import group_outcome
-from croncord.service.webhook_results import Links, webhook_result
+from croncord.features.webhooks.results import Links, webhook_result
 
 
 async def webhook(door, job=None, headers=None, **options):

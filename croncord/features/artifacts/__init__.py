@@ -1,0 +1,1 @@
+"""Listing and download of artifacts."""

@@ -1,0 +1,1 @@
+"""Backfills: runs for scheduled times in the past."""

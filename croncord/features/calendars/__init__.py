@@ -1,0 +1,1 @@
+"""Calendars that allow or block scheduled runs."""

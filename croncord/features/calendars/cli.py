@@ -1,0 +1,203 @@
+"""`croncord calendar`: named sets of times that jobs keep to."""
+
+import argparse
+from typing import Any
+
+from croncord.cli import words
+from croncord.cli.calling import connected
+from croncord.cli.client import Client
+from croncord.cli.output import Column, say, say_facts, say_json, say_table
+from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
+from croncord.cli.wire import path_of
+from croncord.errors import FieldError, Invalid
+from croncord.features.calendars.ical_files import BYTES_MAX, calendar_text
+from croncord.features.secrets.cli import read_value
+from croncord.text.files import read_bytes
+
+_PARTS = ("dates", "weekdays", "times")
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `calendar` and its verbs."""
+    verbs = add_noun(
+        nouns,
+        "calendar",
+        "manage calendars that allow or block scheduled runs, such as holidays or working hours",
+    )
+    add_verb(
+        verbs,
+        "list",
+        connected(list_calendars),
+        "list calendars",
+        example="croncord calendar list",
+    )
+    show = add_verb(
+        verbs,
+        "show",
+        connected(show_calendar),
+        "show the details of a calendar",
+        example="croncord calendar show holidays",
+    )
+    show.add_argument("calendar", metavar="NAME", help="calendar name")
+    put = add_verb(
+        verbs,
+        "set",
+        connected(set_calendar),
+        "create or replace a calendar",
+        example=(
+            "croncord calendar set holidays --date 12-25 --date 2026-12-28/2026-12-31\n"
+            "croncord calendar set office --allowed --weekday mon --weekday tue "
+            "--time 09:00-17:00 --tz Europe/Berlin"
+        ),
+    )
+    _add_kind(put)
+    put.add_argument(
+        "--description", default="", metavar="TEXT", help="description of the calendar"
+    )
+    put.add_argument(
+        "--date",
+        action="append",
+        default=[],
+        dest="dates",
+        metavar="DATE[/DATE]",
+        help="date or date range; MM-DD repeats every year; repeatable",
+    )
+    put.add_argument(
+        "--weekday",
+        action="append",
+        default=[],
+        dest="weekdays",
+        metavar="DAY",
+        help="day of the week, such as mon; repeatable",
+    )
+    put.add_argument(
+        "--time",
+        action="append",
+        default=[],
+        dest="times",
+        metavar="FROM-TO",
+        help="time of day, such as 09:00-17:00; repeatable",
+    )
+    load = add_verb(
+        verbs,
+        "import",
+        connected(import_file),
+        "create or replace a calendar from the events in an iCalendar file",
+        example="croncord calendar import holidays feiertage.ics --tz Europe/Berlin",
+    )
+    _add_kind(load)
+    load.add_argument("file", type=existing_path, metavar="FILE", help="iCalendar (.ics) file")
+    follow = add_verb(
+        verbs,
+        "follow",
+        connected(follow_address),
+        "create or replace a calendar that is synced every hour from an HTTPS iCalendar URL",
+        example="croncord calendar follow holidays --tz Europe/Berlin",
+    )
+    _add_kind(follow)
+    follow.add_argument(
+        "--file", metavar="FILE|-", help="read the URL from this file instead of prompting for it"
+    )
+    delete = add_verb(
+        verbs,
+        "delete",
+        connected(delete_calendar),
+        "delete a calendar that no job uses",
+        example="croncord calendar delete holidays",
+        prints_data=False,
+    )
+    delete.add_argument("calendar", metavar="NAME", help="calendar name")
+
+
+def _add_kind(verb: argparse.ArgumentParser) -> None:
+    verb.add_argument("calendar", metavar="NAME", help="calendar name")
+    verb.add_argument(
+        "--allowed",
+        action="store_const",
+        const="allowed",
+        default="blackout",
+        dest="kind",
+        help="allow runs only during these times; default: block runs during these times",
+    )
+    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="time zone; default: UTC")
+
+
+async def list_calendars(client: Client, args: argparse.Namespace) -> None:
+    """Print all calendars."""
+    calendars = (await client.get(path_of("calendars")))["items"]
+    if args.json:
+        say_json(calendars)
+        return
+    columns = [
+        Column("NAME", lambda c: words.cell(c["name"])),
+        Column("TYPE", lambda c: c["kind"]),
+        Column("TIME ZONE", lambda c: words.cell(c["timezone"])),
+        Column("TIMES", _summary),
+        Column("JOBS", lambda c: words.cell(c["jobs"])),
+    ]
+    say_table(columns, calendars, "There are no calendars yet.")
+
+
+def _summary(calendar: dict[str, Any]) -> str:
+    parts = [words.cell(calendar[name]) for name in _PARTS if calendar[name]]
+    if calendar["periods"]:
+        parts.append(words.plural(len(calendar["periods"]), "period"))
+    if source := calendar.get("source"):
+        parts.append("sync failed" if source["error"] else f"from {source['address']}")
+    return "; ".join(parts)
+
+
+async def show_calendar(client: Client, args: argparse.Namespace) -> None:
+    """Print one calendar."""
+    _say(await client.get(path_of("calendars", args.calendar)), as_json=args.json)
+
+
+def _say(calendar: dict[str, Any], *, as_json: bool) -> None:
+    if as_json:
+        say_json(calendar)
+        return
+    rule = "do not run during" if calendar["kind"] == "blackout" else "run only during"
+    say(f"{words.cell(calendar['name'])}: jobs {rule} these times.")
+    facts = [(name, words.cell(calendar[name])) for name in ("description", "timezone", *_PARTS)]
+    facts += [("period", f"{p['start']} to {p['end']}") for p in calendar["periods"]]
+    if source := calendar.get("source"):
+        facts.append(("synced from", f"{source['address']} at {source['read_at']}"))
+        facts.append(("sync error", words.cell(source["error"])))
+    say_facts([*facts, ("jobs", words.cell(calendar["jobs"]))])
+
+
+async def set_calendar(client: Client, args: argparse.Namespace) -> None:
+    """Create or replace a calendar from the options."""
+    fields = {name: getattr(args, name) for name in ("kind", "description", *_PARTS)}
+    fields["timezone"] = args.tz
+    _say(await client.put(path_of("calendars", args.calendar), fields), as_json=args.json)
+
+
+async def import_file(client: Client, args: argparse.Namespace) -> None:
+    """Create or replace a calendar from a file."""
+    name = str(args.file)
+    text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX), name)
+    body = {"text": text, "kind": args.kind, "timezone": args.tz}
+    path = path_of("calendars", args.calendar, "import")
+    try:
+        calendar = await client.post(path, body, repeatable=True)
+    except Invalid as invalid:
+        wrong = ((name if it.field == "text" else it.field, it.message) for it in invalid.errors)
+        raise Invalid([FieldError(*it) for it in wrong], hint=invalid.hint) from None
+    _say(calendar, as_json=args.json)
+
+
+async def follow_address(client: Client, args: argparse.Namespace) -> None:
+    """Create or replace a calendar from an address."""
+    url = read_value(args.file, "URL: ").strip()
+    if not url:
+        raise Invalid([FieldError("address", "is empty")])
+    body = {"url": url, "kind": args.kind, "timezone": args.tz}
+    path = path_of("calendars", args.calendar, "import")
+    _say(await client.post(path, body, repeatable=True), as_json=args.json)
+
+
+async def delete_calendar(client: Client, args: argparse.Namespace) -> None:
+    """Delete a calendar."""
+    await client.delete(path_of("calendars", args.calendar), {})
+    say(f"Deleted {words.cell(args.calendar)}.")

@@ -1,0 +1,151 @@
+"""Calendars that are read from an address: when they are set, and again each hour by the leader.
+
+What was read last counts until the address answers with a calendar again. Who leads is agreed on, and when
+a calendar is read next too, so a new leader goes on where the one before stopped.
+"""
+
+import logging
+import re
+from datetime import datetime, timedelta
+from typing import Final
+
+import aiohttp
+
+from croncord.domain.model import Calendar, CalendarSource, Period
+from croncord.domain.notifications.model import CALENDAR_SEAL
+from croncord.errors import CronCordError, FieldError, Invalid, NotReady, StoreError
+from croncord.features.calendars.ical_files import BYTES_MAX
+from croncord.features.calendars.ical_reader import CalendarReader
+from croncord.net.addresses import is_private_way
+from croncord.net.http_client import CallError, call, read_body, shown_url, wrong_url
+from croncord.protocol.ports import Vault
+from croncord.service.state_client import StateClient
+from croncord.state.calendars_apply import READ_AGAIN
+from croncord.state.commands import RecordCalendar
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS: Final = 10.0
+ANSWER_SECONDS: Final = 20.0
+_ERROR_PAGE: Final = re.compile(
+    r"/(error(fe)?|log[io]n|sign-?in|authorize)(\.\w+)?(/|$)", re.IGNORECASE
+)
+"""Matches the paths of error and sign-in pages, such as Outlook's /owa/auth/errorfe.aspx."""
+
+
+class CalendarFeeds:
+    """Reads calendars from their addresses."""
+
+    def __init__(
+        self, state_client: StateClient, name: str, vault: Vault | None, reader: CalendarReader
+    ) -> None:
+        self._state_client = state_client
+        self._by = f"node:{name}"
+        self._vault = vault
+        self._reader = reader
+
+    async def begin(
+        self, calendar: str, url: str, timezone: str
+    ) -> tuple[tuple[Period, ...], CalendarSource]:
+        """Read an address for the first time. Raises Invalid, NotReady."""
+        url = f"https{url[6:]}" if url.lower().startswith("webcal:") else url
+        if wrong := wrong_url(url) or ("" if is_private_way(url) else "must start with https://"):
+            raise Invalid([FieldError("url", wrong)])
+        if self._vault is None:
+            raise NotReady("this node has no encryption key, so it cannot store the calendar URL")
+        try:
+            periods = await self._read(url, timezone)
+        except CallError as error:
+            raise Invalid([FieldError("url", str(error))]) from None
+        now = self._state_client.now()
+        return periods, CalendarSource(
+            shown=shown_url(url),
+            sealed=self._vault.seal(f"{CALENDAR_SEAL}{calendar}", url),
+            key_id=self._vault.key_id,
+            read_at=now,
+            next_at=now + READ_AGAIN,
+        )
+
+    async def run(self) -> None:
+        """Read again for ever what is due, while this node leads; cancel to stop."""
+        while True:
+            try:
+                await self._look()
+            except CronCordError as error:
+                # No majority, or the calendar was changed meanwhile: the next look finds what is due.
+                log.warning(
+                    "could not save a refreshed calendar: %s", error, extra={"action": "calendar"}
+                )
+            await self._state_client.clock.sleep(LOOK_SECONDS)
+
+    async def _look(self) -> None:
+        replica = self._state_client.replica
+        status = replica.status()
+        if status.role != "leader" or not status.has_quorum:
+            return
+        for calendar in [*replica.state.calendars.values()]:
+            if calendar.source is not None and _is_due(calendar.source, self._state_client.now()):
+                await self._read_again(calendar, calendar.source, status.term)
+
+    async def _read_again(self, calendar: Calendar, source: CalendarSource, term: int) -> None:
+        name, periods, error = calendar.spec.name, None, ""
+        try:
+            url = self._open(name, source.sealed)
+            periods = await self._read(url, calendar.spec.timezone)
+        except CallError as failure:
+            error = str(failure)
+            log.warning(
+                "could not refresh calendar %s: %s", name, error, extra={"action": "calendar"}
+            )
+        await self._state_client.propose(
+            lambda at: RecordCalendar(
+                at=at,
+                by=self._by,
+                term=term,
+                name=name,
+                sealed=source.sealed,
+                periods=None if periods == calendar.spec.periods else periods,
+                error=error,
+            )
+        )
+
+    def _open(self, name: str, sealed: bytes) -> str:
+        try:
+            if self._vault is not None:
+                return self._vault.open(f"{CALENDAR_SEAL}{name}", sealed)
+        except StoreError:
+            pass
+        raise CallError(
+            "cannot decrypt the calendar URL because the cluster secret has changed; set the URL "
+            "again"
+        )
+
+    async def _read(self, url: str, timezone: str) -> tuple[Period, ...]:
+        """Return the periods that an address names now. Raises CallError."""
+        status, (location, data) = await call(
+            "GET", url, _read_response, seconds=ANSWER_SECONDS, decompress=True
+        )
+        if 300 <= status < 400:
+            redirect = f"{shown_url(url)} responded with a redirect (HTTP {status})"
+            if _ERROR_PAGE.search(location.partition("?")[0]):
+                raise CallError(
+                    f"{redirect} to an error or sign-in page; check that the calendar is public. "
+                    "If only browsers can open it, download the file and import that"
+                )
+            raise CallError(f"{redirect}; specify the final URL")
+        if status != 200:
+            raise CallError(f"{shown_url(url)} responded with HTTP {status}")
+        try:
+            return await self._reader.periods(data, timezone, self._state_client.now())
+        except Invalid as invalid:
+            raise CallError("; ".join(error.message for error in invalid.errors)) from None
+
+
+def _is_due(source: CalendarSource, now: datetime) -> bool:
+    """Whether it is time; a clock that was ahead and has been set back does not put it off."""
+    return not timedelta(0) < source.next_at - now <= READ_AGAIN
+
+
+async def _read_response(response: aiohttp.ClientResponse) -> tuple[str, bytes]:
+    """Return the redirect target, if any, and the body. The limit applies after decompression."""
+    return response.headers.get("Location", ""), await read_body(response, BYTES_MAX)

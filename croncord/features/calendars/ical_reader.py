@@ -1,0 +1,61 @@
+"""Has calendar files read by a process of their own, so that none can hold up this one."""
+
+import asyncio
+import os
+import sys
+from asyncio.subprocess import PIPE
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from croncord.domain.model import Period
+from croncord.errors import FieldError, Invalid
+from croncord.features.calendars.ical_files import Answer, Request
+from croncord.service.slots import Slots
+
+PATIENCE_SECONDS: Final = 60.0
+_WORKER = str(Path(__file__).with_name("ical_worker.py"))
+
+
+class CalendarReader:
+    """Has files read one after the other."""
+
+    def __init__(self) -> None:
+        self._slots = Slots("calendar files", 1)
+
+    async def periods(
+        self, data: bytes, timezone: str, now: datetime, *, caller: str = ""
+    ) -> tuple[Period, ...]:
+        """Return the periods from a year ago to five years ahead.
+
+        Raises Invalid naming the line, and NotReady if too many files are queued. `caller` is empty
+        when the node refreshes a feed.
+        """
+        request = Request(data=data, timezone=timezone, now=now)
+        async with self._slots.hold(caller):
+            process = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-P", "-W", "ignore", "-X", "utf8", _WORKER),
+                stdin=PIPE,
+                stdout=PIPE,
+                cwd="/",
+                env={"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+            )
+            try:
+                async with asyncio.timeout(PATIENCE_SECONDS):
+                    said, _ = await process.communicate(msgspec.msgpack.encode(request))
+            except TimeoutError:
+                said = b""
+            finally:
+                if process.returncode is None:
+                    process.kill()
+                    await process.wait()
+        if not said:
+            raise Invalid(
+                [FieldError("text", "parsing the calendar file exceeded the time or memory limit")]
+            )
+        answer = msgspec.msgpack.decode(said, type=Answer)
+        if answer.errors:
+            raise Invalid(answer.errors, hint=answer.hint)
+        return answer.periods

@@ -1,0 +1,1 @@
+"""Heartbeat monitoring of external jobs through ping URLs."""

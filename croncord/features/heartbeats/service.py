@@ -1,0 +1,171 @@
+"""Heartbeat monitoring: pings with which external jobs report their runs."""
+
+import asyncio
+import logging
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+import msgspec
+
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
+from croncord.domain.runs.policy import choose_replicas
+from croncord.domain.runs.record import Run
+from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.features.webhooks.service import JobAddressService
+from croncord.protocol.artifacts import FullFrames
+from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
+from croncord.protocol.ports import LogKey, RunLogs
+from croncord.service.audit_events import PING_REPEAT_SECONDS, AuditEvents
+from croncord.service.people import sha256
+from croncord.service.state_client import StateClient, caller_check
+from croncord.state.commands import ReportRun
+from croncord.state.ping_commands import AttachPingLog, PingEvent, RecordPing
+from croncord.state.worker_orders import is_worker
+
+BODY_BYTES_MAX: Final = 2**20
+"""Of a longer request body, the end is kept."""
+STORE_SECONDS: Final = 5.0
+"""A slow disk must not delay the response until the client gives up and repeats the ping."""
+_EVENTS: Final[Mapping[str, PingEvent]] = MappingProxyType(
+    {"start": "start", "log": "log", "success": "success", "fail": "failure", "failure": "failure"}
+)
+_EXIT_CODE: Final = re.compile(r"(-?)0*(\d{1,10})", re.ASCII)
+_EXIT_CODES: Final = range(-(2**31), 2**32)
+"""Windows has 32-bit exit codes, which its shells print signed or unsigned."""
+_RID_DIGEST_CHARACTERS: Final = 24
+_log = logging.getLogger(__name__)
+
+
+class Body(NamedTuple):
+    """The end of a ping's request body."""
+
+    data: bytes
+    dropped_bytes: int
+
+
+class PingService:
+    """Records the pings that are sent to ping URLs, and stores their bodies as logs."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        addresses: JobAddressService,
+        audit_events: AuditEvents,
+        logs: RunLogs,
+        name: str,
+    ) -> None:
+        self._state_client = state_client
+        self._addresses = addresses
+        self._audit_events = audit_events
+        self._logs = logs
+        self._name = name
+
+    async def report(
+        self,
+        job_id: str,
+        key: str,
+        remote: str,
+        *,
+        event: str,
+        rid: str,
+        read_body: Callable[[], Awaitable[Body]],
+    ) -> None:
+        """Record a ping. `read_body` is called only for a valid ping URL.
+
+        Raises NotFound, Throttled, Forbidden, and Invalid for an unknown event.
+        """
+        address = await self._addresses.find(job_id, key, remote, "report")
+        kind, exit_code = _parse_event(event)
+        caller = self._addresses.caller_of(job_id, address, remote)
+        data, dropped_bytes = await read_body()
+        data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
+        ping = RecordPing(
+            at=self._state_client.now(),
+            by=caller.name,
+            job_id=job_id,
+            address_id=address.id,
+            event=kind,
+            exit_code=exit_code,
+            rid=rid and sha256(rid)[:_RID_DIGEST_CHARACTERS],
+            text=data.decode(errors="replace")[-MESSAGE_CHARACTERS_MAX:],
+        )
+        runs = self._state_client.state.external_runs.get(address.id)
+        messages = runs.messages_of(ping.rid).encode() if runs else b""
+        run = await self._record(address, ping)
+        if run is not None and (messages or data):
+            await self._store_log(run, _frames(messages, data, dropped_bytes))
+        if run is not None:
+            await self._audit_events.record(
+                caller,
+                "job.ping",
+                f"job:{run.job}",
+                f"reported {kind}",
+                job_id=job_id,
+                once_in_seconds=PING_REPEAT_SECONDS,
+            )
+
+    async def _record(self, address: JobAddress, ping: RecordPing) -> Run | None:
+        """Commit a ping. Returns the record of the run that it ended, if that can have a log."""
+        token = caller_check.set(lambda: self._addresses.confirm(ping.job_id, address))
+        try:
+            if self._state_client.state.level < 4:
+                await self._record_below_level_4(ping)
+                return None
+            run: Run | None = await self._state_client.propose(lambda _at: ping)
+            return run
+        finally:
+            caller_check.reset(token)
+
+    async def _record_below_level_4(self, ping: RecordPing) -> None:
+        if ping.event == "log":
+            return
+        report = ReportRun(
+            at=ping.at,
+            by=ping.by,
+            job_id=ping.job_id,
+            address_id=ping.address_id,
+            event=ping.event,
+            exit_code=ping.exit_code,
+        )
+        await self._state_client.propose(lambda _at: report)
+
+    async def _store_log(self, run: Run, frames: bytes) -> None:
+        """Store the log of a run that is already recorded, so that a failure loses only the log."""
+        key = LogKey(run.id, run.attempt)
+        nodes = self._state_client.state.nodes.values()
+        up = [node.name for node in nodes if node.up and not is_worker(node)]
+        replicas = choose_replicas(run.id, self._name, up)
+        try:
+            async with asyncio.timeout(STORE_SECONDS):
+                await self._logs.open(key, started_at=run.started_at or run.nominal_time)
+                await self._logs.append(key, 0, frames)
+                log = await self._logs.close(key)
+            with_log = msgspec.structs.replace(run, log=log, replicas=replicas)
+            await self._state_client.propose(
+                lambda at: AttachPingLog(at=at, by=run.by, run=with_log)
+            )
+        except (CronCordError, TimeoutError) as error:
+            cause = str(error) or "the disk is too slow"
+            _log.warning("could not store the log of the external run %s: %s", run.id, cause)
+
+
+def _parse_event(word: str) -> tuple[PingEvent, int | None]:
+    """Return the event and the exit code that the end of a ping URL names. Raises Invalid."""
+    if word in _EVENTS:
+        return _EVENTS[word], None
+    number = _EXIT_CODE.fullmatch(word)
+    if number is None or (exit_code := int(number[1] + number[2])) not in _EXIT_CODES:
+        message = "must be start, log, success, fail, failure, or a 32-bit exit code"
+        raise Invalid([FieldError("event", message)])
+    return "failure" if exit_code else "success", exit_code
+
+
+def _frames(messages: bytes, data: bytes, dropped_bytes: int) -> bytes:
+    """Return a whole log: the earlier messages, a gap for what was dropped, and the body."""
+    before = encode_frame(STDOUT, messages, 0) if messages else b""
+    gap = encode_gap(dropped_bytes, 0) if dropped_bytes else b""
+    body = FullFrames()
+    return before + gap + body.add(data) + body.end()

@@ -1,0 +1,1 @@
+"""Migration of jobs from crontabs, Cronicle and Dkron."""

@@ -1,0 +1,120 @@
+"""Cronicle: the script of an event, and as whom, where and with which variables it runs.
+
+Its shell plugin runs scripts. Since user and directory belong to a plugin, people make copies of it, with other
+ids and parameters of their own, which scripts find as variables (Cronicle's documents on plugins).
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from croncord.features.imports.cronicle.export import Record
+from croncord.features.imports.source_job import Found, Refused, is_on
+
+_VARIABLES = {
+    "JOB_ID": "CRONCORD_RUN_ID",
+    "JOB_EVENT": "CRONCORD_JOB_ID",
+    "JOB_EVENT_TITLE": "CRONCORD_JOB",
+    "JOB_HOSTNAME": "CRONCORD_NODE",
+    "JOB_NOW": "CRONCORD_NOMINAL_TIME",
+    "JOB_SOURCE": "CRONCORD_TRIGGER",
+}
+"""What Cronicle tells a script, and where it finds that here."""
+_TOLD = re.compile(
+    r"\b(?:CRONICLE|JOB_(?:ALGO|CATCH_UP|CATEGORY|CATEGORY_TITLE|CHAIN|CHAIN_ERROR|COMMAND|EVENT|EVENT_TITLE"
+    r"|HOSTNAME|ID|LOG|MULTIPLEX|NOTES|NOTIFY_FAIL|NOTIFY_SUCCESS|NOW|PLUGIN|PLUGIN_TITLE|RETRIES|SOURCE"
+    r"|STAGGER|TIMEOUT|TIMEZONE|TIME_START|WEB_HOOK))\b"
+)
+"""The variables that its documents promise."""
+
+
+def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], found: Found) -> None:
+    """Take what an event runs. `plugin` is None when the file does not have it. Raises Refused."""
+    name = str(event.get("plugin") or "")
+    runs_shell = "shell-plugin.js" in str(plugin.get("command")) if plugin else name == "shellplug"
+    if not runs_shell:
+        raise Refused(
+            f"the event uses the plugin {name or '(none)'}; only shell scripts are imported"
+        )
+    params = _params(event, plugin or {})
+    script = params.pop("script", None)
+    if not script:
+        raise Refused("the event has no script")
+    fields["script"] = str(script)
+    if is_on(params.pop("json", 0)):
+        found.remarks.append(
+            "JSON that the script prints is not interpreted; it is stored as ordinary log lines"
+        )
+    if is_on(params.pop("annotate", 0)):
+        found.remarks.append("log lines are not prefixed with a timestamp")
+    _take_surroundings(plugin or {}, params, fields, found)
+    used = set(_TOLD.findall(fields["script"]))
+    if known := sorted(used & _VARIABLES.keys()):
+        ours = ", ".join(_VARIABLES[variable] for variable in known)
+        found.remarks.append(
+            f"the script reads {', '.join(known)}; in CronCord, use {ours} instead"
+        )
+    if others := sorted(used - _VARIABLES.keys()):
+        found.remarks.append(f"the script reads {', '.join(others)}, which CronCord does not set")
+
+
+def _params(event: Record, plugin: Record) -> dict[str, Any]:
+    """Return what a plugin is given. Its own list decides: events keep parameters of former plugins."""
+    params = event.get("params")
+    params = params if isinstance(params, dict) else {}
+    listed = plugin.get("params")
+    if not isinstance(listed, list):
+        return {name: params[name] for name in ("script", "json", "annotate") if name in params}
+    return {
+        str(one.get("id")): one.get("value")
+        if one.get("type") == "hidden"
+        else params.get(str(one.get("id")), one.get("value"))
+        for one in listed
+        if isinstance(one, dict)
+    }
+
+
+def _take_surroundings(
+    plugin: Record, params: Mapping[str, Any], fields: dict[str, Any], found: Found
+) -> None:
+    """Take the user, the directory and the variables of the plugin; its parameters are variables too."""
+    user, group = (str(plugin.get(name) or "") for name in ("uid", "gid"))
+    if user:
+        fields["user"] = "root" if user == "0" else user
+        if fields["user"].isdecimal():
+            found.remarks.append(
+                f"the user is the numeric ID {user}; set the job's user to the username instead"
+            )
+    if group:
+        found.remarks.append(
+            f"the group {group} is not imported: the job runs with the groups of its user"
+        )
+    if plugin.get("cwd"):
+        fields["working_directory"] = str(plugin["cwd"])
+    own = plugin.get("env")
+    variables = {
+        str(name): _text(value) for name, value in (own if isinstance(own, dict) else {}).items()
+    }
+    for name, value in params.items():
+        text, unknown = _filled_in(_text(value), variables)
+        if unknown:
+            found.remarks.append(
+                f"the variable {name.upper()} is not imported: {text!r} refers to the unknown variable {unknown}"
+            )
+        else:
+            variables[name.upper()] = text
+    if variables:
+        fields["environment"] = variables
+
+
+def _text(value: object) -> str:
+    """Return a value of JSON as JavaScript turns it into text."""
+    return str(value).lower() if isinstance(value, bool) else "" if value is None else str(value)
+
+
+def _filled_in(text: str, variables: Mapping[str, str]) -> tuple[str, str]:
+    """Return a parameter with the variables that it names, or as it is and one that is not known here."""
+    names = re.findall(r"(?<!\\)\$(\w+)", text)
+    if unknown := next((name for name in names if name not in variables), ""):
+        return text, unknown
+    return re.sub(r"(\\?)\$(\w+)", lambda m: f"${m[2]}" if m[1] else variables[m[2]], text), ""

@@ -1,0 +1,287 @@
+"""`croncord crontab import`: crontabs as jobs of the cluster, and the jobs kept in step with them."""
+
+import argparse
+import socket
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+from croncord.cli import words
+from croncord.cli.calling import connected
+from croncord.cli.client import Client
+from croncord.cli.imports import Step, save_each
+from croncord.cli.job_apply import say_change
+from croncord.cli.job_checks import note_refusals
+from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.parser import Nouns, add_noun, add_verb
+from croncord.cli.wire import path_of
+from croncord.clock import SystemClock
+from croncord.domain.fields import write_fields
+from croncord.errors import ConfigError, CronCordError
+from croncord.features.imports.cli_targets import say_without_node, without_node
+from croncord.features.imports.crontab import CRONS, Entry, report
+from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
+from croncord.features.imports.crontab.host_files import (
+    SYSTEM_FILES,
+    Found,
+    doubts_about,
+    find_crontabs,
+    machine_zone,
+    whole_cron,
+)
+from croncord.features.imports.crontab.origin import Crontab, Home, as_0_1
+from croncord.features.imports.crontab.pam.host import HostPam
+from croncord.features.imports.crontab.sync import Stale, compare
+from croncord.features.imports.unmatched_targets import unmatched_warning
+from croncord.schedule import zone_info
+from croncord.text.files import STANDARD_INPUT
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `crontab` and its verb."""
+    verbs = add_noun(nouns, "crontab", "migrate jobs from crontabs")
+    verb = add_verb(
+        verbs,
+        "import",
+        _import,
+        "create a job for each crontab line; import again later to apply changes to the crontabs",
+        example=(
+            "croncord crontab import --all --dry-run\n"
+            "croncord crontab import /etc/cron.d --tz Europe/Berlin --paused\n"
+            "crontab -l | croncord crontab import - --user ada"
+        ),
+    )
+    verb.add_argument(
+        "files",
+        nargs="*",
+        metavar="FILE|DIR",
+        help="crontab file, directory of crontabs (imports the files that cron would read), or - for standard input",
+    )
+    verb.add_argument(
+        "--all",
+        action="store_true",
+        help="import all crontabs on this host: the system crontabs and those of all users",
+    )
+    verb.add_argument(
+        "--system",
+        action="store_true",
+        help="read the files as system crontabs, which have a user column; "
+        f"default files: {' and '.join(SYSTEM_FILES)}",
+    )
+    verb.add_argument(
+        "--user",
+        default="",
+        metavar="NAME",
+        help="user who owns the crontab; its jobs run as this user",
+    )
+    where = verb.add_mutually_exclusive_group()
+    where.add_argument(
+        "--node",
+        default="",
+        metavar="NAME",
+        help="node that the crontabs come from; the imported jobs run on this node; default: this host",
+    )
+    where.add_argument("--any-node", action="store_true", help="let the jobs run on any node")
+    verb.add_argument(
+        "--cron",
+        choices=CRONS,
+        help="cron implementation that the crontabs were written for; default: auto-detect",
+    )
+    verb.add_argument(
+        "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
+    )
+    verb.add_argument(
+        "--prefix", default="", metavar="TEXT", help="prefix for the names of new jobs"
+    )
+    verb.add_argument(
+        "--paused",
+        action="store_true",
+        help="import the jobs paused; after you stop cron, import again without this option",
+    )
+    verb.add_argument(
+        "--dry-run", action="store_true", help="preview the import without changing anything"
+    )
+    verb.add_argument(
+        "--yes",
+        action="store_true",
+        help="delete jobs whose crontab lines were removed, without asking",
+    )
+
+
+def _import(args: argparse.Namespace) -> int:
+    files = [*args.files, *(whole_cron() if args.all else ())]
+    files = files or list(SYSTEM_FILES if args.system else ())
+    if not files:
+        raise ConfigError(
+            "no crontab specified",
+            hint="Specify a FILE, or use --all for all crontabs on this host.",
+        )
+    for file in files:
+        if file != STANDARD_INPUT and not Path(file).exists():
+            raise ConfigError(f"{file} does not exist")
+    zone = args.tz or machine_zone()
+    zone_info(zone)
+    cron = CRONS[args.cron] if args.cron else None
+    found = find_crontabs(files, system=args.system, user=args.user, cron=cron)
+    for path in found.ignored:
+        note(f"note: skipped {words.printable(path)}: cron ignores this file because of its name")
+    if not args.tz:
+        note(f"note: schedules use {zone}, the time zone of this host")
+    return connected(lambda client, _: _follow(client, found, zone, args))(args)
+
+
+async def _follow(client: Client, found: Found, zone: str, args: argparse.Namespace) -> int:
+    stale: list[Stale] = []
+    unmatched: list[str] = []
+    try:
+        here = await _node_of(client, args.node)
+        where = (
+            f"run on {here}"
+            if here
+            else "run on any node, because this host is not a node (see --node)"
+        )
+        items = _read(found, zone, args, here)
+        stale = await _compare(client, found, items, _home(args, here))
+        unmatched = await _note_unmatched(client, items)
+        if args.dry_run:
+            await note_refusals(
+                client, [it for it in items if it.change and it.change.kind != "unchanged"]
+            )
+    except CronCordError as error:
+        if not args.dry_run:
+            raise
+        note(f"note: could not compare with the existing jobs: {error.message}")
+        here, where = (
+            args.node or socket.gethostname(),
+            "run on their original host if it is a node",
+        )
+        items = _read(found, zone, args, here)
+    if not args.json:
+        report.say_understood(items, "run on any node" if args.any_node else where)
+        for item in items:
+            if item.change and item.change.kind == "update":
+                await say_change(client, item.change)
+    gone = [job for job in stale if not job.doubt]
+    removes = bool(gone) and not args.dry_run and (args.yes or _may_remove(gone))
+    if not args.dry_run:
+        await _save(client, items, gone if removes else ())
+    _tell(items, stale, args, removed=removes)
+    if not args.json:
+        say_without_node(unmatched)
+    return 1 if any(item.refusal for item in items) else 0
+
+
+async def _node_of(client: Client, named: str) -> str:
+    """Return which node the crontabs are from: the named one or this machine, empty when it is none."""
+    answering = str((await client.get(path_of("cluster")))["node"])
+    if not named and client.asks_this_machine:
+        return answering
+    nodes = [node["name"] for node in (await client.get(path_of("nodes")))["items"]]
+    if named and named not in nodes:
+        raise ConfigError(
+            f"node {named} not found",
+            hint=f"Available nodes: {', '.join(nodes)}. Use --any-node to let the jobs run on any node.",
+        )
+    return named or next((name for name in nodes if name == socket.gethostname()), "")
+
+
+async def _compare(
+    client: Client, found: Found, items: Sequence[ImportedLine], home: Home
+) -> list[Stale]:
+    """Note with each line what importing it does to the cluster; returns the jobs without a line."""
+    if (await client.get(path_of("cluster")))["level"]["agreed"] == 1:
+        for item in items:
+            if item.spec and isinstance(item.line, Entry):
+                item.spec = as_0_1(item.spec, item.crontab.path, item.line)
+    current = {job["name"]: job for job in await client.items(path_of("jobs"))}
+    return compare(found.crontabs, items, home, current, found.folders)
+
+
+async def _note_unmatched(client: Client, items: Sequence[ImportedLine]) -> list[str]:
+    """Add a warning to each job that no node can run, and return their names."""
+    names = await without_node(client, (item.spec for item in items if item.spec))
+    for item in items:
+        if item.spec and item.spec.name in names:
+            item.doubts = (*item.doubts, unmatched_warning(item.spec.target))
+    return names
+
+
+async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[Stale]) -> None:
+    """Make the changes that were found, and remove these jobs; what is refused is noted in the items."""
+    by_name = {
+        item.spec.name: item
+        for item in items
+        if item.spec and item.change and item.change.kind != "unchanged"
+    }
+    steps: list[Step] = [(name, _put(client, item)) for name, item in by_name.items()]
+    steps += [(job.name, _delete(client, job)) for job in gone]
+    for name, error in (await save_each("importing", steps)).items():
+        if name in by_name:
+            by_name[name].refusal = error.message
+        else:
+            raise error
+
+
+def _put(client: Client, item: ImportedLine) -> Any:
+    spec, change = item.spec, item.change
+    assert spec is not None
+    assert change is not None
+    path = path_of("jobs", spec.name)
+
+    async def put() -> None:
+        kept = {"script": (await client.get(path))["script"]} if "script" in item.kept else {}
+        await client.put(path, {**write_fields(spec), **kept}, if_match=change.version)
+
+    return put
+
+
+def _delete(client: Client, job: Stale) -> Any:
+    return lambda: client.delete(path_of("jobs", job.name), if_match=job.version)
+
+
+def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:
+    """Return what the crontabs mean; `here` is the node that they are from, if it is one."""
+
+    def doubts(entry: Entry, crontab: Crontab) -> Iterable[str]:
+        return doubts_about(entry, crontab) if crontab.is_installed or not args.node else ()
+
+    return read_lines(
+        found.crontabs,
+        home=_home(args, here),
+        timezone=zone,
+        node=here,
+        is_bound=not args.any_node,
+        paused=args.paused,
+        doubts_about=doubts,
+        pam_of=HostPam(SystemClock().now().date()).settings,
+    )
+
+
+def _home(args: argparse.Namespace, here: str) -> Home:
+    return Home(here or socket.gethostname(), args.prefix)
+
+
+def _may_remove(gone: Sequence[Stale]) -> bool:
+    names = ", ".join(words.cell(job.name) for job in gone)
+    return can_ask() and ask(
+        f"The crontab lines of these jobs were removed: {names}. Delete the jobs?"
+    )
+
+
+def _tell(
+    items: Sequence[ImportedLine],
+    stale: Sequence[Stale],
+    args: argparse.Namespace,
+    *,
+    removed: bool,
+) -> None:
+    if args.json:
+        jobs = [report.stale_as_json(job, removed=removed) for job in stale]
+        say_json([*map(report.as_json, items), *jobs])
+        return
+    if not args.dry_run:
+        report.say_outcome(items)
+    report.say_stale(stale, removed=removed)
+    say(report.summary(items, done=not args.dry_run))
+    if not args.dry_run:
+        report.say_what_is_next(items)

@@ -1,0 +1,139 @@
+"""From crontabs to jobs: what each line becomes. Pure."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.validation import read_job_without_patterns
+from croncord.domain.model import JobSpec
+from croncord.errors import Invalid
+from croncord.features.imports.crontab import (
+    Assignment,
+    Entry,
+    Line,
+    Refusal,
+    describe,
+    job_fields,
+    read_crontab,
+)
+from croncord.features.imports.crontab.origin import Crontab, Home, origin_of
+from croncord.features.imports.crontab.pam.settings import PamSettings
+from croncord.jobfiles.plan import JobChange
+
+
+@dataclass
+class ImportedLine:
+    """A line of a crontab and what becomes of it; settings and refused lines are no jobs."""
+
+    crontab: Crontab
+    line: Line
+    doubts: tuple[str, ...] = ()
+    """What on this machine speaks against how it was read."""
+    spec: JobSpec | None = None
+    change: JobChange | None = None
+    """What importing it does to the cluster, once that was compared."""
+    kept: Sequence[str] = ()
+    """Fields of its job that were changed in the cluster, and stay so."""
+    refusal: str = ""
+    """Why it is not imported."""
+    pam: PamSettings = field(default_factory=PamSettings)
+    """Added to `spec` by the comparison with the existing jobs."""
+
+    @property
+    def number(self) -> int:
+        """Which line of its file, from 1."""
+        return self.line.line
+
+    @property
+    def text(self) -> str:
+        """What the line says."""
+        line = self.line
+        return f"{line.name}={line.value}" if isinstance(line, Assignment) else line.text.strip()
+
+    @property
+    def sentence(self) -> str:
+        """What was understood."""
+        return describe(self.line, self.crontab.user)
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The remarks that come from the host or the cluster, not from the line itself."""
+        if not self.pam.expiry:
+            return self.doubts
+        paused = "" if "paused" in self.kept else "; the job is imported paused"
+        return (*self.doubts, f"cron does not run this line, because {self.pam.expiry}{paused}")
+
+    @property
+    def remarks(self) -> tuple[str, ...]:
+        """What differs a little from what cron would do, or is probably meant otherwise."""
+        notes = () if isinstance(self.line, Refusal) else self.line.notes
+        return (*notes, *self.warnings)
+
+    @property
+    def is_setting(self) -> bool:
+        """Whether it only sets something for the lines below it."""
+        return isinstance(self.line, Assignment)
+
+
+def read_lines(
+    crontabs: Iterable[Crontab],
+    *,
+    home: Home,
+    timezone: str,
+    node: str = "",
+    is_bound: bool = True,
+    paused: bool = False,
+    doubts_about: Callable[[Entry, Crontab], Iterable[str]] | None = None,
+    pam_of: Callable[[Entry, Crontab], PamSettings] | None = None,
+) -> list[ImportedLine]:
+    """Return every line that means something, in order, with the job that does the same.
+
+    `home` is where the crontabs are from, and `node` the same if it is one: the jobs stay there,
+    or without `is_bound` only those that run at its start.
+    """
+    found: list[ImportedLine] = []
+    given: dict[str, int] = {}
+    for crontab in crontabs:
+        lines = read_crontab(crontab.text, system=crontab.system, cron=crontab.cron)
+        source = home.name(crontab)
+        jobs = job_fields(
+            lines,
+            file=crontab.path,
+            timezone=timezone,
+            user=crontab.user,
+            source=source,
+            cron=crontab.cron,
+            node=node,
+            is_bound=is_bound,
+            given=given,
+        )
+        by_line = {entry.line: job for entry, job in jobs}
+        for line in lines:
+            item = ImportedLine(crontab, line)
+            if isinstance(line, Refusal):
+                item.refusal = line.reason
+            elif isinstance(line, Entry):
+                item.doubts = tuple(doubts_about(line, crontab)) if doubts_about else ()
+                if pam_of:
+                    item.pam = pam_of(line, crontab).for_job(line)
+                job = by_line[line.line]
+                name = home.prefix + job["name"]
+                _take(item, {**job, "name": name, "paused": paused}, source)
+                if line.at_boot and not node:
+                    item.refusal = (
+                        "an @reboot job needs a node: specify the node that the crontab comes from"
+                    )
+                    item.spec = None
+            found.append(item)
+    return found
+
+
+def _take(item: ImportedLine, fields: dict[str, Any], source: str) -> None:
+    try:
+        spec = read_job_without_patterns(fields)
+    except Invalid as e:
+        item.refusal = e.message
+    else:
+        item.spec = replace(spec, origin=origin_of(spec, source, item.line))

@@ -1,0 +1,163 @@
+"""Which crontabs are meant, and what their places and this machine say about them."""
+
+import re
+import shutil
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from croncord.errors import ConfigError, Invalid
+from croncord.features.imports.crontab import CRONS, Cron, Entry, cron_of
+from croncord.features.imports.crontab.origin import UNNAMED, Crontab
+from croncord.features.imports.crontab.unix_users import find_user, has_unix_users
+from croncord.text.files import STANDARD_INPUT, decode_text, name_of, plain_lines, read_bytes
+
+SYSTEM_FILES = ("/etc/crontab", "/etc/cron.d")
+_SPOOLS = {
+    "/var/spool/cron/crontabs": "",
+    "/var/spool/cron/tabs": "cronie",
+    "/var/spool/cron": "cronie",
+    "/etc/crontabs": "busybox",
+    "/var/cron/tabs": "bsd",
+}
+"""Where crons keep the crontabs of people, each under its owner's name; and which cron, if only one does."""
+_DEBIANS_NAMES = re.compile(r"[A-Za-z0-9_-]+")
+_LEFT_OVER = re.compile(r"[.#].*|.*~|.*\.rpm(save|orig|new)")
+_BYTES_MAX = 2 * 2**20
+_SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_DEBIAN = Path("/etc/debian_version")
+_ZONE_LINK = Path("/etc/localtime")
+_ZONE_FILE = Path("/etc/timezone")
+
+
+@dataclass
+class Found:
+    """The crontabs that files and directories hold."""
+
+    crontabs: list[Crontab] = field(default_factory=list)
+    ignored: list[str] = field(default_factory=list)
+    """Files that cron would not read."""
+    folders: list[str] = field(default_factory=list)
+    """How the places of all crontabs begin that were looked for: who is not found is gone."""
+
+
+def whole_cron() -> list[str]:
+    """Return where this machine has crontabs: its own and those of its users."""
+    return [place for place in (*SYSTEM_FILES, *_SPOOLS) if Path(place).exists()]
+
+
+def find_crontabs(
+    names: Iterable[str], *, system: bool, user: str = "", cron: Cron | None = None
+) -> Found:
+    """Return the crontabs of files and directories.
+
+    /etc/crontab and /etc/cron.d have a user column whatever `system` says; files of cron's spool
+    belong to the user they are named after. `-` is standard input. `cron` is for which they were
+    written; None: find out. Raises ConfigError or Invalid for what cannot be read.
+    """
+    found = Found()
+    for name in names:
+        path = Path(name)
+        if name == STANDARD_INPUT or not path.is_dir():
+            found.crontabs.append(_read(name, system=system, user=user, cron=cron))
+            continue
+        place = str(path.absolute())
+        found.folders.append("crontab of " if place in _SPOOLS else f"{place}/")
+        is_system = system or place in SYSTEM_FILES
+        for inner in _files(path):
+            if _is_read(inner.name, cron or machine_cron(), system=is_system):
+                found.crontabs.append(_read(str(inner), system=system, user=user, cron=cron))
+            elif not inner.name.startswith("."):  # Debian's packages leave a .placeholder
+                found.ignored.append(str(inner))
+    return found
+
+
+def _files(directory: Path) -> list[Path]:
+    try:
+        return sorted(path for path in directory.iterdir() if path.is_file())
+    except OSError as e:
+        hint = "Only root can read the crontabs of all users."
+        raise ConfigError(f"cannot read {directory}: {e.strerror}", hint=hint) from e
+
+
+def _is_read(name: str, cron: Cron, *, system: bool) -> bool:
+    """Whether cron reads a file of that name: Debian's is strict, though not with people's crontabs."""
+    if system and cron is CRONS["debian"]:
+        return _DEBIANS_NAMES.fullmatch(name) is not None
+    return _LEFT_OVER.fullmatch(name) is None
+
+
+def _read(name: str, *, system: bool, user: str, cron: Cron | None) -> Crontab:
+    text = _text(name)
+    place = Path(name).absolute()
+    is_piped = name == STANDARD_INPUT or not place.is_file()
+    if is_piped:
+        where = f"crontab of {user}" if user else UNNAMED
+    elif str(place) in SYSTEM_FILES or str(place.parent) in SYSTEM_FILES:
+        return Crontab(name, text, True, "", cron or machine_cron(), str(place), is_installed=True)
+    elif str(place.parent) in _SPOOLS:
+        cron = cron or CRONS.get(_SPOOLS[str(place.parent)]) or machine_cron()
+        user = user or place.name
+        return Crontab(name, text, False, user, cron, f"crontab of {user}", is_installed=True)
+    else:
+        where = str(place)
+    cron = cron or cron_of(text, system=system, likely=machine_cron())
+    path = UNNAMED if is_piped else name
+    return Crontab(path, text, system, "" if system else user, cron, where)
+
+
+def _text(name: str) -> str:
+    """Return the text; bytes that are none stay what they are, for the reader to refuse their lines."""
+    data = read_bytes(name, at_most=_BYTES_MAX)
+    try:
+        text = decode_text(data, name_of(name))
+    except Invalid:
+        if b"\0" in data:
+            raise
+        text = data.decode("utf-8-sig", errors="surrogateescape")
+    return text if "\n" in text else plain_lines(text)
+
+
+def machine_cron() -> Cron:
+    """Return the cron of this machine; Debian's when it has none."""
+    if crond := shutil.which("crond", path=_SYSTEM_PATH):
+        return CRONS["busybox" if Path(crond).resolve().name == "busybox" else "cronie"]
+    has_other = shutil.which("cron", path=_SYSTEM_PATH) and not _DEBIAN.exists()
+    return CRONS["cronie" if has_other else "debian"]
+
+
+def doubts_about(entry: Entry, crontab: Crontab) -> Iterator[str]:
+    """Yield what the users and programs of this machine say against how a line was read."""
+    if not has_unix_users():
+        return
+    first, _, rest = entry.command.strip().partition(" ")
+    if crontab.system and find_user(entry.user) is None:
+        other = "" if crontab.is_installed else ", or omit --system if this is a user crontab"
+        yield (
+            f"user {entry.user} does not exist on this host; "
+            f"if {entry.user} is the program, add the missing user column before it{other}"
+        )
+    elif not crontab.system and rest and find_user(first) and shutil.which(first) is None:
+        yield f"{first} is a user on this host; if this is a system crontab, use --system"
+
+
+def machine_zone() -> str:
+    """Return the name of the time zone in which cron on this machine reads its times.
+
+    Raises ConfigError when the machine does not tell.
+    """
+    try:
+        target = str(_ZONE_LINK.readlink())
+    except FileNotFoundError:
+        return "UTC"  # what the C library takes when there is no such file
+    except OSError:
+        target = ""  # a copy, not a link: Debian also writes the name down
+    if "zoneinfo/" in target:
+        return target.rpartition("zoneinfo/")[2]
+    try:
+        return _ZONE_FILE.read_text("ascii").strip()
+    except (OSError, UnicodeDecodeError) as e:
+        raise ConfigError(
+            "cannot detect the time zone of this host",
+            hint="Specify the time zone, for example --tz Europe/Berlin.",
+        ) from e

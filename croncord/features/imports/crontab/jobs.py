@@ -1,0 +1,94 @@
+"""Entries of a crontab as jobs: fields of the API, and words."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from croncord.features.imports.crontab.command import script
+from croncord.features.imports.crontab.credentials import looks_like_credential
+from croncord.features.imports.crontab.dialects import DEBIAN, Cron
+from croncord.features.imports.crontab.lines import Assignment, Entry, Line, Refusal
+from croncord.features.imports.crontab.names import name_for
+from croncord.schedule.explain import explain
+
+DESCRIPTION_MAX = 4000
+MISSED_AFTER_SECONDS = 60
+"""A run that is as late as this does not start any more: cron would be at its next minute."""
+
+
+def job_fields(
+    lines: Iterable[Line],
+    *,
+    file: str,
+    timezone: str,
+    user: str = "",
+    source: str = "",
+    cron: Cron = DEBIAN,
+    node: str = "",
+    is_bound: bool = True,
+    given: dict[str, int] | None = None,
+) -> list[tuple[Entry, dict[str, Any]]]:
+    """Return each entry with the fields of its job, named as the API names them.
+
+    `file` gives the names their first word, `source` is what descriptions call the crontab;
+    `timezone` is that of the machine, `node` its name if it is one; without `is_bound` only what
+    runs at its start stays there. `user` owns a crontab without user column. What was missed
+    is not caught up, as under cron. Names that are `given` are not given again.
+    """
+    given = {} if given is None else given
+    found = []
+    for entry in lines:
+        if not isinstance(entry, Entry):
+            continue
+        usual = {"SHELL": "/bin/sh"} | ({"PATH": cron.path} if cron.path else {})
+        fields: dict[str, Any] = {
+            "name": name_for(entry.command, file, given),
+            "description": f"From {source or file}: {entry.text.strip()}"[:DESCRIPTION_MAX],
+            "schedule": [entry.schedule],
+            "timezone": entry.timezone or timezone,
+            "script": script(entry.command, entry.stdin, entry.shell),
+            "user": entry.user or user,
+            "environment": {**usual, **entry.environment},
+            "overlap": "skip" if entry.is_single else cron.overlap,
+            "misfire": {"policy": "skip", "window_seconds": MISSED_AFTER_SECONDS},
+        }
+        if node and (is_bound or entry.at_boot):
+            fields["target"] = {"nodes": [node], "on_boot": entry.at_boot}
+        if entry.home:
+            fields["working_directory"] = entry.home
+        if entry.jitter_seconds:
+            fields["jitter_seconds"] = entry.jitter_seconds
+        found.append((entry, fields))
+    return found
+
+
+def describe(line: Line, user: str = "") -> str:
+    """Say what was understood of a line, in one sentence; notes follow in brackets.
+
+    `user` owns a crontab without user column.
+    """
+    if isinstance(line, Refusal):
+        return f"Line {line.line} is not imported: {line.reason}."
+    notes = f" ({'; '.join(line.notes)})" if line.notes else ""
+    if isinstance(line, Assignment):
+        value = "" if looks_like_credential(line.name, line.value) else f" to {line.value!r}"
+        return f"Line {line.line} sets {line.name}{value} for the lines below.{notes}"
+    return f"Line {line.line}: {_sentence(line, line.user or user)}.{notes}"
+
+
+def _sentence(entry: Entry, user: str) -> str:
+    when = "At boot" if entry.at_boot else explain(entry.schedule)
+    zone = f" ({entry.timezone})" if entry.timezone else ""
+    late = (
+        f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
+        if entry.jitter_seconds
+        else ""
+    )
+    caller = user or "the CronCord service user"
+    parts = [f"{when}{zone}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
+    parts.append(f"in {entry.home}" if entry.home else "in the user's home directory")
+    if entry.stdin:
+        count = entry.stdin.count("\n")
+        parts.append(f"with {count} line{'s' if count > 1 else ''} on its standard input")
+    if entry.environment:
+        parts.append(f"with {', '.join(sorted(entry.environment))} set")
+    return ", ".join(parts)

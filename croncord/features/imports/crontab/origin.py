@@ -1,0 +1,260 @@
+"""Which jobs came from a crontab, and what becomes of them when it is imported again. Pure.
+
+A job remembers its crontab, its line, and a digest of each field as it was imported. So a line that
+moved or got another time finds its job, and what was changed in the cluster since is left alone. Jobs
+of release 0.1.0 have all of that in their description only.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from hashlib import blake2b
+from itertools import chain, count
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
+from croncord.domain.model import JobSpec, Origin, script_sha256
+from croncord.features.imports.crontab import Cron, Entry, Line, read_crontab
+from croncord.features.imports.crontab.names import stem_of
+
+UNNAMED: Final = "crontab"
+"""What one is called that came through a pipe, and its place if nobody says whose it is."""
+_LINE_MAX: Final = 4000
+_TOLD: Final = (
+    *("description", "schedule", "timezone", "script", "user", "environment", "overlap", "misfire"),
+    *("target", "working_directory", "jitter_seconds", "paused"),
+)
+"""The fields that an import decides."""
+_ONCE_TOLD: Final = frozenset(
+    {"description", "schedule", "timezone", "script", "user", "environment"}
+)
+"""Those that release 0.1.0 wrote at each import, whatever had been changed."""
+_AS_0_1: Final = JobSpec(name="", script="", overlap="allow")
+"""What that release left in the others."""
+_DESCRIBED: Final = re.compile(r"From (?P<file>.+), line \d+: (?P<line>.*)", re.DOTALL)
+
+
+@dataclass(frozen=True)
+class Crontab:
+    """A crontab, and what is known of it."""
+
+    path: str
+    text: str
+    system: bool
+    """Whether it has a user column."""
+    user: str
+    """Whose it is, when its place or somebody says so."""
+    cron: Cron
+    place: str
+    """What tells it from the other crontabs of its machine."""
+    is_installed: bool = False
+    """Whether it was read from a location where this host's cron reads it."""
+
+
+@dataclass(frozen=True)
+class Home:
+    """Where crontabs are from."""
+
+    machine: str
+    """Empty where nobody says which."""
+    prefix: str = ""
+    """Of the names of their jobs: with another one they are other jobs."""
+
+    @property
+    def ending(self) -> str:
+        """What ends the names of all its crontabs."""
+        machine = f" on {self.machine}" if self.machine else ""
+        return machine + (f", prefix {self.prefix}" if self.prefix else "")
+
+    def name(self, crontab: Crontab) -> str:
+        """Return what jobs call a crontab that they came from."""
+        return crontab.place + self.ending
+
+
+@dataclass(frozen=True)
+class Known:
+    """A job that came from a crontab."""
+
+    job: Mapping[str, Any]
+    """As the API lists it."""
+    entry: Entry | None
+    """What its line said; None when that cannot be read any more."""
+
+    @property
+    def name(self) -> str:
+        """The job's name."""
+        return str(self.job["name"])
+
+    @property
+    def remembers(self) -> bool:
+        """Whether it is known for certain where it came from."""
+        return bool(_origin(self.job).get("crontab"))
+
+    def definition(self) -> JobSpec:
+        """Return the job's definition, with the digest of its script."""
+        fields = {name: value for name, value in self.job.items() if name not in READ_ONLY}
+        return read_job_without_patterns({**fields, "script": self.job["script_sha256"]})
+
+
+def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
+    """Return what a job remembers of the crontab that `source` names."""
+    text = "" if not isinstance(line, Entry) else line.text.strip()[:_LINE_MAX]
+    return Origin(crontab=source, line=text, imported=_digests(_listed(spec)))
+
+
+def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
+    """Return the job as release 0.1.0 made it, for a cluster whose level knows no origin yet."""
+    told = f"From {path}, line {line.line}: {line.text.strip()}"[:_LINE_MAX]
+    return replace(spec, description=told, origin=Origin())
+
+
+def _digests(spec: JobSpec) -> dict[str, str]:
+    return {name: digest_of(getattr(spec, name)) for name in _TOLD}
+
+
+def digest_of(value: object) -> str:
+    """Return what a job remembers of a field as it was imported."""
+    return blake2b(msgspec.json.encode(value, order="sorted"), digest_size=4).hexdigest()
+
+
+def _listed(spec: JobSpec) -> JobSpec:
+    """Return it as lists of jobs have it, with the digest of its script."""
+    return replace(spec, script=script_sha256(spec.script))
+
+
+def _origin(job: Mapping[str, Any]) -> Mapping[str, Any]:
+    return job.get("origin") or {}  # nodes of release 0.1.0 know none
+
+
+def is_imported(job: Mapping[str, Any]) -> bool:
+    """Whether a job came from another scheduler; release 0.1.0 says so in the description only."""
+    origin = _origin(job)
+    is_told = origin.get("crontab") or origin.get("line")
+    return bool(is_told) or str(job["description"]).startswith("From ")
+
+
+def may_come_from(spec: JobSpec, source: str) -> bool:
+    """Whether `JobsOfCrontabs` can attribute a job to the crontab that jobs call `source`."""
+    if spec.origin.crontab:
+        return spec.origin.crontab == source
+    return _DESCRIBED.fullmatch(spec.description) is not None
+
+
+class JobsOfCrontabs:
+    """The jobs of a cluster, by the crontabs that they came from."""
+
+    def __init__(self, jobs: Iterable[Mapping[str, Any]], home: Home) -> None:
+        """`home` is that of the crontabs that are imported."""
+        self._home = home
+        self._by_source: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
+        self._of_0_1: dict[Path, list[tuple[Mapping[str, Any], str]]] = defaultdict(list)
+        for job in jobs:
+            if source := _origin(job).get("crontab"):
+                self._by_source[source].append(job)
+            elif m := _DESCRIBED.fullmatch(job["description"]):
+                self._of_0_1[Path(m["file"]).absolute()].append((job, m["line"]))
+
+    def of(self, crontab: Crontab) -> list[Known]:
+        """Return those that came from a crontab, or may have."""
+        jobs = [
+            (job, _origin(job)["line"]) for job in self._by_source.get(self._home.name(crontab), ())
+        ]
+        beginning = self._home.prefix + stem_of(crontab.path)
+        jobs += [
+            (job, line)
+            for job, line in self._of_0_1.get(Path(crontab.path).absolute(), ())
+            if job["name"].startswith(beginning)
+            and (crontab.system or job["user"] in {"", crontab.user})
+            and job["target"]["nodes"] in ([], [self._home.machine])
+        ]
+        return [Known(job, _entry(line, crontab)) for job, line in jobs]
+
+    def of_lost_files(self, folders: Iterable[str], crontabs: Iterable[Crontab]) -> list[str]:
+        """Return the names of those whose whole crontab is gone from the folders."""
+        there = {self._home.name(crontab) for crontab in crontabs}
+        beginnings, end = tuple(folders), self._home.ending
+        return [
+            str(job["name"])
+            for source, jobs in self._by_source.items()
+            if source not in there and source.startswith(beginnings) and source.endswith(end)
+            for job in jobs
+        ]
+
+
+def _entry(line: str, crontab: Crontab) -> Entry | None:
+    for read in read_crontab(line + "\n", system=crontab.system, cron=crontab.cron):
+        if isinstance(read, Entry):
+            return read
+    return None
+
+
+def _same_line(entry: Entry | None, _: str) -> Hashable:
+    return entry and (entry.schedule, entry.user, entry.command, entry.stdin)
+
+
+def _same_command(entry: Entry | None, _: str) -> Hashable:
+    return entry and (entry.user, entry.command, entry.stdin)
+
+
+def _same_name(_: Entry | None, name: str) -> Hashable:
+    return name
+
+
+def pairs(
+    lines: Iterable[tuple[Entry, str]], known: Sequence[Known]
+) -> Iterator[tuple[Entry, Known]]:
+    """Yield which line, with the name that it would get, has which job.
+
+    The same line comes first, then the same command, then the same name.
+    """
+    for key in (_same_line, _same_command, _same_name):
+        jobs: dict[Hashable, list[Known]] = defaultdict(list)
+        for job in reversed(known):
+            jobs[key(job.entry, job.name)].append(job)
+        left, matched = [], set()
+        for entry, name in lines:
+            if same := jobs.get(key(entry, name)):
+                matched.add(same[-1].name)
+                yield entry, same.pop()
+            else:
+                left.append((entry, name))
+        lines, known = left, [job for job in known if job.name not in matched]
+
+
+def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
+    """Return the job with what its crontab says now, and the fields that stay as they were changed here.
+
+    The script is its digest where it is one of those.
+    """
+    changed = _changed_here(now, wanted, now.origin.imported)
+    taken = {name: getattr(wanted, name) for name in _TOLD if name not in changed}
+    listed = _listed(wanted)
+    kept = [name for name in changed if getattr(now, name) != getattr(listed, name)]
+    if "script" in changed and "script" not in kept:
+        taken["script"] = wanted.script
+    return replace(now, **taken, origin=wanted.origin), kept
+
+
+def _changed_here(now: JobSpec, wanted: JobSpec, imported: Mapping[str, str] | None) -> list[str]:
+    if imported:
+        digests = _digests(now)
+        return [name for name in _TOLD if imported.get(name, digests[name]) != digests[name]]
+    changed = [name for name in _TOLD if getattr(now, name) != getattr(_AS_0_1, name)]
+    told = {name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)}
+    return [name for name in changed if name not in _ONCE_TOLD | told]
+
+
+def free_name(
+    wanted: str, owner: str, current: Mapping[str, Mapping[str, Any]], taken: set[str]
+) -> str:
+    """Return the name, or one that tells it from another crontab's job; empty if a person made that."""
+    job = current.get(wanted)
+    if job is not None and not is_imported(job):
+        return ""
+    names = chain([wanted, f"{wanted}-{owner}"], (f"{wanted}-{owner}-{n}" for n in count(2)))
+    return next(name for name in names if name not in taken)

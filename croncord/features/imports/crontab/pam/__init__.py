@@ -1,0 +1,1 @@
+"""The environment and resource limits that PAM gives cron jobs."""

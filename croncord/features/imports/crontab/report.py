@@ -1,0 +1,155 @@
+"""What an import of crontabs tells: how each line was understood, what changes, and what to do next."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from croncord.cli import words
+from croncord.cli.imports import CHANGED
+from croncord.cli.output import paint, say
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.origin import Crontab
+from croncord.features.imports.crontab.sync import Stale
+
+_TO_DO = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
+
+
+def say_understood(items: Sequence[ImportedLine], where: str) -> None:
+    """Print each line's meaning; `where` tells where the jobs will run."""
+    crontab = None
+    for item in items:
+        if item.crontab is not crontab:
+            crontab = item.crontab
+            say(paint(words.printable(_heading(crontab, where)), "bold"))
+        colour = "red" if item.refusal else "yellow" if item.remarks else ""
+        doubts = f" ({'; '.join(item.warnings)})" if item.warnings else ""
+        say(f"  {paint(words.printable(item.sentence + doubts), colour)}")
+        if item.spec:
+            say(f"    job {words.cell(item.spec.name)}")
+        if item.refusal and item.refusal not in item.sentence:
+            say(paint(f"    not imported: {words.printable(item.refusal)}", "red"))
+        if item.kept:
+            say(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
+    _say_pam(items)
+    if any(item.spec for item in items):
+        say("As with cron, missed runs are skipped.")
+        say("Unlike cron, CronCord treats a non-zero exit code as a failed run.")
+    say()
+
+
+def _say_pam(items: Sequence[ImportedLine]) -> None:
+    """Print each PAM note once, with the jobs that it applies to."""
+    jobs = [(item.spec, item.pam.describe()) for item in items if item.spec]
+    for text in dict.fromkeys(text for _, notes in jobs for text in notes):
+        affected = [spec for spec, notes in jobs if text in notes]
+        users = dict.fromkeys(spec.user for spec in affected)
+        if len(affected) == len(jobs):
+            scope = "all jobs"
+        elif all(users) and len(affected) == sum(spec.user in users for spec, _ in jobs):
+            scope = f"jobs of {', '.join(users)}"
+        else:
+            scope = ", ".join(spec.name for spec in affected)
+        say(paint(words.printable(f"PAM ({scope}): {text}."), "yellow"))
+
+
+def _heading(crontab: Crontab, where: str) -> str:
+    whose = f", the crontab of {crontab.user}" if crontab.user else ""
+    text = (
+        f"{crontab.path}{whose}, parsed using the rules of {crontab.cron.name}. Its jobs {where}."
+    )
+    if crontab.system or crontab.user:
+        return text
+    return f"{text} They run as the CronCord service user unless you pass --user NAME."
+
+
+def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
+    """Name the jobs whose lines are gone, and what becomes of each."""
+    for job in stale:
+        name = words.cell(job.name)
+        if job.doubt:
+            say(f"{paint('kept         ', 'yellow')} {name}: {words.printable(job.doubt)}")
+        elif removed:
+            say(f"{paint('deleted      ', 'green')} {name}")
+        else:
+            say(
+                f"{paint('kept         ', 'yellow')} {name}: its crontab line was removed; use --yes to delete the job"
+            )
+
+
+def say_outcome(items: Sequence[ImportedLine]) -> None:
+    """Print what became of each job."""
+    for item in items:
+        where = f"{words.printable(item.crontab.path)}, line {item.number}"
+        if item.refusal:
+            say(f"{paint('rejected     ', 'red')} {where}: {words.printable(item.refusal)}")
+        elif item.spec and item.change:
+            say(f"{paint(f'{_done(item):<13}', 'green')} {words.cell(item.spec.name)}")
+
+
+def _done(item: ImportedLine) -> str:
+    assert item.change is not None
+    return CHANGED.get(item.change.kind, item.change.kind)
+
+
+def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
+    """Return `3 jobs (1 created, 2 there already; 1 with remarks), 0 lines refused`, as a sentence."""
+    imported = [item for item in items if item.spec and not item.refusal]
+    changes = [item.change.kind for item in imported if item.change]
+    told = []
+    if changes:
+        kinds = CHANGED if done else _TO_DO
+        told.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
+    if remarks := sum(bool(item.remarks) for item in imported):
+        told.append(f"{remarks} with notes")
+    refused = sum(bool(item.refusal) for item in items)
+    jobs = words.plural(len(imported), "job") + (f" ({'; '.join(told)})" if told else "")
+    return f"{jobs}, {words.plural(refused, 'line')} rejected."
+
+
+def say_what_is_next(items: Sequence[ImportedLine]) -> None:
+    """Tell how to switch the old cron off, after an import that brought something new."""
+    jobs = [item for item in items if item.spec and not item.refusal]
+    created = [item for item in jobs if item.change and item.change.kind == "create"]
+    new = [item for item in created if not item.pam.expiry]
+    if not new:
+        return
+    off = "`, `".join(dict.fromkeys(item.crontab.cron.switch_off for item in jobs))
+    say()
+    if any(item.spec and item.spec.paused for item in new):
+        say("The jobs are paused, and cron is still active. To switch over, disable cron")
+        say(f"(`{off}`), then import again without --paused.")
+    else:
+        say("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
+        say(f"(`{off}`).")
+
+
+def as_json(item: ImportedLine) -> dict[str, Any]:
+    """Return what is told of a line."""
+    return {
+        "file": item.crontab.path,
+        "line": item.number,
+        "cron": item.crontab.cron.name,
+        "sentence": item.sentence,
+        "remarks": list(item.remarks),
+        "pam": item.pam.describe() if item.spec else [],
+        "setting": item.is_setting,
+        "job": item.spec.name if item.spec else None,
+        "schedule": list(item.spec.schedule) if item.spec else [],
+        "user": item.spec.user if item.spec else None,
+        "nodes": list(item.spec.target.nodes) if item.spec else [],
+        "kept": list(item.kept),
+        "change": item.change.kind if item.change else None,
+        "refused": item.refusal or None,
+    }
+
+
+def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
+    """Return what is told of a job without a line, in the same shape."""
+    told = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
+    change = "delete" if removed and not job.doubt else "unchanged"
+    more = {
+        "remarks": [job.doubt or "its crontab line was removed"],
+        "setting": False,
+        "job": job.name,
+    }
+    lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": [], "pam": []}
+    return {**told, **more, **lists, "change": change, "refused": None}

@@ -1,0 +1,140 @@
+"""Compares crontabs with the jobs that came from them: what importing them again changes."""
+
+import dataclasses
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from croncord.features.imports.crontab import Assignment, Entry
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.origin import (
+    UNNAMED,
+    Crontab,
+    Home,
+    JobsOfCrontabs,
+    Known,
+    free_name,
+    pairs,
+    updated,
+)
+from croncord.features.imports.crontab.pam.settings import adds_only_records, with_limits, with_pam
+from croncord.jobfiles.plan import plan
+
+_ALL_GONE: Final = (
+    "the crontab that the job was imported from is empty or missing, as is usual after a migration; "
+    "delete the job if you no longer need it"
+)
+
+Jobs = Mapping[str, Mapping[str, Any]]
+"""Jobs as the API lists them, by name."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Stale:
+    """A job whose line is gone from its crontab."""
+
+    name: str
+    version: int
+    doubt: str = ""
+    """Why it is left alone all the same."""
+
+
+def compare(
+    crontabs: Sequence[Crontab],
+    items: Sequence[ImportedLine],
+    home: Home,
+    current: Jobs,
+    folders: Iterable[str] = (),
+    *,
+    candidates: Iterable[Mapping[str, Any]] | None = None,
+) -> list[Stale]:
+    """Note with each line what importing it does to the cluster; returns the jobs without a line.
+
+    Crontabs of these `folders` that are not there are gone. Of a job that keeps its script the new
+    definition has the digest only. `candidates` are those of `current` that may come from the
+    crontabs; by default all.
+    """
+    known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
+    taken = set(current)
+    stale = []
+    for crontab in crontabs:
+        lines = {item.number: item for item in items if item.crontab is crontab}
+        jobs = known.of(crontab)
+        left = {job.name: job for job in jobs}
+        entries = [
+            (item.line, item.spec.name)
+            for item in lines.values()
+            if isinstance(item.line, Entry) and item.spec
+        ]
+        for entry, job in pairs(entries, jobs):
+            del left[job.name]
+            _update(lines[entry.line], job)
+        for item in lines.values():
+            if item.spec and item.change is None:
+                _create(item, crontab.user or home.machine or "other", current, taken)
+        stale += [_stale(job, crontab, lines.values()) for job in left.values()]
+    lost = known.of_lost_files(folders, crontabs)
+    return stale + [Stale(name, current[name]["version"], _ALL_GONE) for name in lost]
+
+
+def _update(item: ImportedLine, known: Known) -> None:
+    assert item.spec is not None
+    assert isinstance(item.line, Entry)
+    now = known.definition()
+    item.pam = item.pam.for_job(item.line, now)
+    wanted = with_pam(item.spec, item.line, item.pam, now)
+    spec, kept = updated(wanted, now)
+    spec, kept_limits = with_limits(spec, wanted, now)
+    item.spec = replace(spec, origin=now.origin) if adds_only_records(spec, now) else spec
+    item.kept = [*kept, *kept_limits]
+    item.pam = item.pam.after_edits(spec)
+    [change] = plan([item.spec], {known.name: dict(known.job)}, prune=False)
+    changed = [d for d in change.differences if d.field != "script" or "script" not in item.kept]
+    item.change = dataclasses.replace(
+        change,
+        kind="update" if changed else "unchanged",
+        differences=tuple(d for d in changed if not d.field.startswith("origin.")),
+    )
+
+
+def _create(item: ImportedLine, owner: str, current: Jobs, taken: set[str]) -> None:
+    assert item.spec is not None
+    name = free_name(item.spec.name, owner, current, taken)
+    if not name:
+        item.refusal = (
+            f"a job named {item.spec.name} already exists and was not created by an import"
+        )
+        item.spec = None
+        return
+    taken.add(name)
+    assert isinstance(item.line, Entry)
+    item.spec = replace(with_pam(item.spec, item.line, item.pam), name=name)
+    [item.change] = plan([item.spec], {}, prune=False)
+
+
+def _stale(job: Known, crontab: Crontab, lines: Collection[ImportedLine]) -> Stale:
+    command = job.entry.command if job.entry else "\n"
+    refused = [
+        item.number
+        for item in lines
+        if item.refusal and not isinstance(item.line, Assignment) and command in item.line.text
+    ]
+    doubt = ""
+    if not job.remembers:
+        doubt = (
+            "this crontab has no line for the job, but the job may come from another host's crontab; "
+            "if it does not, delete the job"
+        )
+    elif crontab.place == UNNAMED:
+        doubt = (
+            "this crontab has no line for the job, but the job may come from another user's crontab; "
+            "specify the owner of this crontab with --user"
+        )
+    elif refused:
+        doubt = (
+            f"the job may come from line {refused[0]} of this crontab, which could not be imported"
+        )
+    elif all(item.is_setting for item in lines):
+        doubt = _ALL_GONE
+    return Stale(job.name, job.job["version"], doubt)

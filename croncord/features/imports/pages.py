@@ -1,0 +1,146 @@
+"""Texts of other schedulers as jobs: a form for the text, then what would come of it, to choose from."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+from aiohttp import web
+
+from croncord.domain.fields import read_fields
+from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.features.imports.crontab import CRONS
+from croncord.features.imports.service import JOBS_MAX, ImportAnswer, ImportWish
+from croncord.schedule import zone_names
+from croncord.text.files import decode_text
+from croncord.text.parsing import pairs_in, words_in
+from croncord.web import auth
+from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
+from croncord.web.pages.frame import Frame
+
+KINDS: Final = (
+    ("", "Detect automatically"),
+    ("crontab", "User crontab"),
+    ("system-crontab", "System crontab (with a user column)"),
+    ("cronicle", "Cronicle export"),
+    ("dkron", "Dkron jobs"),
+    ("toml", "Job file (TOML)"),
+    ("json", "Job file (JSON)"),
+)
+_TEXTS: Final = (
+    *("text", "file", "kind", "user", "node", "cron", "timezone", "prefix"),
+    *("tags", "labels"),
+)
+_LONGEST: Final = 500
+_TO_DO: Final = {"create": "new", "update": "will be updated", "unchanged": "unchanged"}
+_DONE: Final = {"create": "created", "update": "updated", "delete": "deleted"}
+
+
+class ImportPage:
+    """`/jobs/import`."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes of this page."""
+        return [web.get("/jobs/import", self.new), web.post("/jobs/import", self.take)]
+
+    async def new(self, request: web.Request) -> web.Response:
+        """Show an empty form."""
+        auth.caller(request).require_some_job("edit")
+        zone = self._frame.choices(request).zone
+        typed = dict.fromkeys(_TEXTS, "") | {"timezone": zone, "paused": False}
+        return await self._form(request, typed)
+
+    async def take(self, request: web.Request) -> web.Response:
+        """Show what would come of the text, make the jobs that were chosen, or go back to the form."""
+        caller, post = auth.caller(request), await form_of(request)
+        caller.require_some_job("edit")
+        typed: dict[str, Any] = {name: str(post.get(name, "")) for name in _TEXTS}
+        typed["paused"] = bool(post.get("paused"))
+        then = post.get("then")
+        try:
+            _take_upload(typed, post.get("upload"))
+            if then == "back":
+                return await self._form(request, typed)
+            wish = _wish(typed, post.getall("job", []) if then == "make" else None)
+            found = await self._frame.services.imports.take(caller, wish)
+        except CronCordError as error:
+            return await self._form(request, typed, error)
+        return await self._found(request, typed, found, is_done=not wish.dry_run)
+
+    async def _found(
+        self, request: web.Request, typed: Mapping[str, Any], found: ImportAnswer, *, is_done: bool
+    ) -> web.Response:
+        """Show what becomes of each part of the text."""
+        items = [it for it in found.items if it.job or it.refused or it.notes]
+        context = {
+            "typed": typed,
+            "found": found,
+            "items": items,
+            "is_done": is_done,
+            "made": sum(it.done for it in items),
+            "refused": sum(bool(it.refused) for it in items),
+            "can_choose": any(_may_choose(it.change, it.refused) for it in items),
+            "may_choose": _may_choose,
+            "shown": _shown,
+            "words": _DONE if is_done else _TO_DO,
+        }
+        return await self._frame.page(request, "import_found.html", context)
+
+    async def _form(
+        self, request: web.Request, typed: Mapping[str, Any], error: CronCordError | None = None
+    ) -> web.Response:
+        errors: dict[str, list[str]] = {}
+        for wrong in error.errors if isinstance(error, Invalid) else ():
+            errors.setdefault(wrong.field if wrong.field in _TEXTS else "", []).append(
+                wrong.message
+            )
+        nodes = await self._frame.services.cluster.nodes(stale=True)
+        context = {
+            "typed": typed,
+            "error": error,
+            "errors": errors,
+            "kinds": KINDS,
+            "crons": [
+                ("", "Detect automatically"),
+                *((key, cron.name) for key, cron in CRONS.items()),
+            ],
+            "nodes": [(node["name"], node["name"]) for node in nodes],
+            "zones": zone_names(),
+            "jobs_max": JOBS_MAX,
+        }
+        status = error.status if error else 200
+        return await self._frame.page(request, "import.html", context, status=status)
+
+
+def _wish(typed: Mapping[str, Any], chosen: Sequence[object] | None) -> ImportWish:
+    """Return what is asked for; without a choice only to look. Raises Invalid."""
+    try:
+        labels = pairs_in(typed["labels"])
+    except ValueError as error:
+        raise Invalid([FieldError("labels", str(error))]) from None
+    said = {**typed, "tags": words_in(typed["tags"]), "labels": labels}
+    return read_fields(ImportWish, {**said, "jobs": chosen, "dry_run": chosen is None})
+
+
+def _may_choose(change: str | None, refused: str) -> bool:
+    return change in _DONE and not refused
+
+
+def _shown(value: object) -> str:
+    """Write a value of a field, as in a job file."""
+    text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
+    return text[:_LONGEST] or "none"
+
+
+def _take_upload(typed: dict[str, Any], upload: object) -> None:
+    """Put a chosen file in the place of the text. Raises Invalid when it is none."""
+    if not isinstance(upload, Upload):
+        return
+    if upload.size > FILES_BYTES_MAX:
+        raise Invalid(
+            [FieldError("text", f"{upload.filename} is larger than 2 MiB")],
+            hint="To import a larger file, use `croncord import`.",
+        )
+    typed["text"], typed["file"] = decode_text(upload.data, "text"), upload.filename[:255]

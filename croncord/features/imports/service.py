@@ -1,0 +1,428 @@
+"""Texts of other schedulers as jobs: what would come of one, in words and times, and making the jobs.
+
+What a text means and changes is decided in `croncord.features.imports.sources`, for the command line too.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from itertools import islice
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.validation import read_job_without_patterns
+from croncord.domain.model import JobSpec, Label, Origin, Value
+from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
+from croncord.features.imports.crontab import CRONS, Entry, cron_of
+from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
+from croncord.features.imports.crontab.origin import UNNAMED, Crontab, Home, as_0_1
+from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
+from croncord.features.imports.crontab.sync import compare as compare_crontabs
+from croncord.features.imports.existing_jobs import ExistingJobs
+from croncord.features.imports.imported_jobs import compare, in_order, read_found
+from croncord.features.imports.sources import read_cronicle, read_dkron
+from croncord.features.imports.unmatched_targets import unmatched_warning
+from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
+from croncord.jobfiles.plan import Difference, plan
+from croncord.schedule import zone_info
+from croncord.schedule.explain import explain_all
+from croncord.service.caller import Caller
+from croncord.service.idempotency import handling_repetition
+from croncord.service.job_check import JobChanges
+from croncord.service.jobs import JobService
+from croncord.service.placing import eligible_nodes, placement
+from croncord.service.slots import Slots
+from croncord.service.state_client import StateClient
+from croncord.service.views import Time, View
+from croncord.text.files import plain_lines
+
+JOBS_MAX: Final = 500
+"""At most so many jobs, or lines of a crontab, at once; machines have some dozens."""
+_TIMES: Final = 3
+_LEVEL_OF_ORIGINS: Final = 2
+_READ_AS: Final[Mapping[TextKind, str]] = {
+    "cronicle": "Cronicle events",
+    "dkron": "Dkron jobs",
+    "toml": "Job files",
+    "json": "Job files",
+}
+
+
+class ImportWish(Value, frozen=True, kw_only=True):
+    """Request to import jobs.
+
+    `text` is a crontab, a Cronicle or Dkron export, or a job file in TOML or JSON. Set `dry_run` to
+    preview the import without changing any jobs.
+    """
+
+    text: str
+    kind: TextKind | Literal[""] = ""
+    """Empty: find out."""
+    file: Annotated[str, msgspec.Meta(max_length=255)] = ""
+    """What the text was called; a crontab of that name is followed when it is imported again."""
+    user: str = ""
+    """Whose crontab it is."""
+    node: str = ""
+    """The machine that a crontab is from, where its jobs stay; empty: they run on any."""
+    cron: Literal["", "debian", "cronie", "busybox", "bsd"] = ""
+    """For which cron a crontab was written; empty: find out."""
+    timezone: str = "UTC"
+    """Of the times, where the text names none."""
+    prefix: str = ""
+    """Put before the names of new jobs, but those of job files."""
+    tags: Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)] = ()
+    """Given to each new job."""
+    labels: dict[Label, Label] = msgspec.field(default_factory=dict)
+    """New jobs run on nodes with all of these."""
+    paused: bool = False
+    jobs: tuple[str, ...] | None = None
+    """Which of the jobs are made, or deleted; null: all that are new or changed."""
+    dry_run: bool = False
+    """Only tell what would come of it."""
+
+
+class FieldDifference(View, frozen=True, kw_only=True):
+    """The change that an import makes to one field of a job."""
+
+    field: str
+    before: Any
+    after: Any
+
+
+class ImportedView(View, frozen=True, kw_only=True):
+    """One entry of the imported file, such as a crontab line, and the change that it causes.
+
+    `refused` is the reason if the entry cannot be imported.
+    """
+
+    source: str
+    """`line 3`, or what the old scheduler calls the job."""
+    text: str
+    """The line of a crontab as it stands there."""
+    job: str | None
+    """The job that does the same; null for settings and for what is refused."""
+    change: Literal["create", "update", "unchanged", "delete"] | None
+    """What importing it does. `delete`: its line is gone; that is only done when `jobs` names it."""
+    differences: list[FieldDifference]
+    kept: list[str]
+    """Fields that were changed in the cluster, and stay so."""
+    when: str
+    """The schedule in words."""
+    timezone: str
+    next: list[Time]
+    old_next: list[Time] | None
+    """The next runs by the old scheduler's rules, where they can be known."""
+    user: str
+    where: str
+    """Which nodes it may run on."""
+    paused: bool
+    notes: list[str]
+    """What differs from the old scheduler, or is probably meant otherwise."""
+    refused: str
+    """Why it is not imported; empty if it is."""
+    done: bool
+    """Whether the change was made."""
+
+
+class ImportAnswer(View, frozen=True, kw_only=True):
+    """The result or preview of an import."""
+
+    kind: TextKind
+    read_as: str
+    """`A crontab, read as Debian's cron reads it`."""
+    notes: list[str]
+    """Notes that apply to all entries."""
+    items: list[ImportedView]
+
+
+@dataclass
+class _Item:
+    """A part of the text on its way to a job."""
+
+    source: str
+    text: str = ""
+    spec: JobSpec | None = None
+    refusal: str = ""
+    notes: Sequence[str] = ()
+    kept: Sequence[str] = ()
+    old: Sequence[datetime] | None = None
+    change: Literal["create", "update", "unchanged", "delete"] | None = None
+    version: int | None = None
+    differences: Sequence[Difference] = ()
+    gone: str = ""
+    """The name of a job that has no line any more."""
+    done: bool = False
+    next: list[datetime] = field(default_factory=list)
+
+    @property
+    def name(self) -> str:
+        """The job's name; empty for none."""
+        return self.spec.name if self.spec else self.gone
+
+
+@dataclass(frozen=True)
+class Around:
+    """What the text is compared with."""
+
+    jobs: ExistingJobs
+    level: int
+    now: datetime
+
+
+class ImportService:
+    """Takes texts over."""
+
+    def __init__(self, state_client: StateClient, jobs: JobService) -> None:
+        self._state_client = state_client
+        self._jobs = jobs
+        self._slots = Slots("imports", 1)
+
+    async def take(self, caller: Caller, wish: ImportWish) -> ImportAnswer:
+        """Return what would come of a text and, unless it is a dry run, make the jobs.
+
+        Raises Invalid for a text that cannot be read at all, or that holds too much.
+        """
+        caller.require_some_job("edit")
+        state = await self._state_client.read()
+        if wish.node and wish.node not in state.nodes:
+            raise Invalid([FieldError("node", f"node {wish.node[:128]!r} not found")])
+        zone_info(wish.timezone)
+        async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
+            state = self._state_client.state
+            around = Around(
+                await ExistingJobs.read(state, caller), state.level, self._state_client.now()
+            )
+            kind, read_as, items = await asyncio.to_thread(read_text, wish, around)
+        is_job_file = kind in {"toml", "json"}
+        async for item in paced(items):
+            self._complete(item, wish)
+            if not is_job_file:
+                self._note_unmatched(item)
+        await self._check(caller, items, wish.jobs, with_warnings=is_job_file)
+        if not wish.dry_run:
+            with handling_repetition():  # a repeated import finds its jobs unchanged
+                await self._make(caller, items, wish.jobs)
+        shown = [self._view(item) async for item in paced(items)]
+        notes = [NOT_CONSIDERED] if kind in {"crontab", "system-crontab"} else []
+        return ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown)
+
+    def _note_unmatched(self, item: _Item) -> None:
+        state = self._state_client.state
+        if item.spec and not eligible_nodes(state, item.spec, None):
+            item.notes = [*item.notes, unmatched_warning(item.spec.target)]
+
+    def _complete(self, item: _Item, wish: ImportWish) -> None:
+        """Add what the request says about all new jobs, and the script that a job keeps."""
+        if item.spec is None or item.change == "unchanged":
+            return
+        if item.change == "create":
+            target = replace(item.spec.target, labels=item.spec.target.labels | wish.labels)
+            item.spec = replace(item.spec, tags=(*item.spec.tags, *wish.tags), target=target)
+        if "script" in item.kept:
+            job = self._state_client.state.job_named(item.name)
+            item.spec = replace(item.spec, script=job.spec.script if job else "")
+
+    async def _check(
+        self,
+        caller: Caller,
+        items: Sequence[_Item],
+        chosen: Collection[str] | None,
+        *,
+        with_warnings: bool,
+    ) -> None:
+        """Refuse what saving would refuse. Jobs that are not chosen come last, to affect no other."""
+        saved = [item for item in in_order(items) if item.change in {"create", "update"}]
+        saved.sort(key=lambda item: chosen is not None and item.name not in chosen)
+        deleted = [item for item in items if item.change == "delete"]
+        changes = JobChanges(
+            save=tuple([write_fields(item.spec) async for item in paced(saved)]),
+            delete=tuple(item.name for item in deleted),
+        )
+        report = await self._jobs.checks.changes(caller, changes)
+        for item, checked in zip((*saved, *deleted), report.items, strict=True):
+            item.refusal = item.refusal or checked.error or ""
+            if with_warnings:
+                item.notes = [*item.notes, *checked.warnings]
+
+    async def _make(
+        self, caller: Caller, items: Sequence[_Item], chosen: Collection[str] | None
+    ) -> None:
+        wanted = [item for item in in_order(items) if item.change in {"create", "update"}]
+        for item in (*wanted, *(item for item in items if item.change == "delete")):
+            is_chosen = item.name in chosen if chosen is not None else item.spec is not None
+            if item.refusal or not is_chosen:
+                continue
+            try:
+                if item.spec is None:
+                    await self._jobs.delete(caller, item.name, if_match=item.version)
+                else:
+                    fields = write_fields(item.spec)
+                    await self._jobs.replace(caller, item.name, fields, if_match=item.version)
+                item.done = True
+            except (NoLeader, NotReady):
+                raise
+            except CronCordError as error:
+                item.refusal = error.message
+
+    def _view(self, item: _Item) -> ImportedView:
+        spec = item.spec
+        where = placement(self._state_client.state, spec) if spec else None
+        return ImportedView(
+            source=item.source,
+            text=item.text,
+            job=item.name or None,
+            change=item.change,
+            differences=[
+                FieldDifference(field=it.field, before=it.before, after=it.after)
+                for it in item.differences
+            ],
+            kept=list(item.kept),
+            when=explain_all(spec.schedule, on_boot=spec.target.on_boot) if spec else "",
+            timezone=spec.timezone if spec else "",
+            next=[iso_utc(at) for at in item.next],
+            old_next=None if item.old is None else [iso_utc(at) for at in item.old],
+            user=spec.user if spec else "",
+            where=", ".join(spec.target.nodes) or where.text if spec and where else "",
+            paused=spec.paused if spec else False,
+            notes=list(item.notes),
+            refused=item.refusal,
+            done=item.done,
+        )
+
+
+def read_text(wish: ImportWish, around: Around) -> tuple[TextKind, str, list[_Item]]:
+    """Return what a text is, in words too, and what each of its parts becomes. Raises Invalid."""
+    text = plain_lines(wish.text)
+    if not text.strip():
+        raise Invalid([FieldError("text", "is empty")])
+    try:
+        kind = wish.kind or kind_of(text)
+        if kind in {"crontab", "system-crontab"}:
+            read_as, items = _crontab(wish, text, around, system=kind == "system-crontab")
+        else:
+            read_as = _READ_AS[kind]
+            reader = _files if kind in {"toml", "json"} else _others
+            items = list(reader(wish, text, kind, around))
+    except ConfigError as error:
+        raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
+    for item in items:
+        if item.spec is not None:
+            ticks = ticks_after(item.spec, item.name, around.now, around.now)
+            item.next = list(islice(ticks, _TIMES))
+    return kind, read_as, items
+
+
+def _bounded(count: int, what: str) -> None:
+    if count > JOBS_MAX:
+        message = f"the input has {count:,} {what}; the limit is {JOBS_MAX} per import"
+        raise ConfigError(message, hint="Split the input into smaller parts, or use the CLI.")
+
+
+def _crontab(
+    wish: ImportWish, text: str, around: Around, *, system: bool
+) -> tuple[str, list[_Item]]:
+    text = text.rstrip("\n") + "\n"  # what is pasted often lacks the last line end
+    telling = (line.strip() for line in text.split("\n"))
+    _bounded(sum(bool(line) and line[0] != "#" for line in telling), "lines")
+    user = "" if system else wish.user
+    cron = CRONS[wish.cron] if wish.cron else cron_of(text, system=system, likely=CRONS["debian"])
+    place = f"crontab of {user}" if user else wish.file or UNNAMED
+    crontab = Crontab(wish.file or UNNAMED, text, system, user, cron, place)
+    home = Home(wish.node, wish.prefix)
+    lines = read_lines(
+        [crontab],
+        home=home,
+        timezone=wish.timezone,
+        node=wish.node,
+        is_bound=bool(wish.node),
+        paused=wish.paused,
+    )
+    if around.level < _LEVEL_OF_ORIGINS:
+        for line in lines:
+            if line.spec and isinstance(line.line, Entry):
+                line.spec = as_0_1(line.spec, crontab.path, line.line)
+    candidates = around.jobs.of_crontab(home.name(crontab))
+    stale = compare_crontabs([crontab], lines, home, around.jobs, candidates=candidates)
+    items = [_line(line) for line in lines]
+    for job in stale:
+        notes = [job.doubt or "the job's line is no longer in the crontab"]
+        change: Literal["unchanged", "delete"] = "unchanged" if job.doubt else "delete"
+        items.append(_Item("", notes=notes, change=change, version=job.version, gone=job.name))
+    whose = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"
+    return f"{whose}, parsed with the rules of {cron.name}", items
+
+
+def _line(line: ImportedLine) -> _Item:
+    item = _Item(f"line {line.number}", line.text, line.spec, line.refusal, line.remarks, line.kept)
+    if line.change is not None:
+        item.change, item.version = line.change.kind, line.change.version
+        item.differences = line.change.differences
+    return item
+
+
+def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
+    """Yield the jobs of Cronicle and Dkron."""
+    reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
+    found = reader(
+        text.encode(errors="replace"), name=wish.file or "the input", timezone=wish.timezone
+    )
+    _bounded(len(found), "jobs")
+    jobs = read_found(found, prefix=wish.prefix, paused=wish.paused, now=around.now, count=_TIMES)
+    if around.level < _LEVEL_OF_ORIGINS:
+        for job in jobs:
+            job.spec = job.spec and replace(job.spec, origin=Origin())
+    compare(jobs, around.jobs)
+    for job in jobs:
+        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, old=job.old)
+        item.change, item.version = job.change, job.version
+        if job.spec and job.change == "update":
+            [change] = plan([job.spec], around.jobs.named(job.spec.name), prune=False)
+            item.differences = change.differences
+        yield item
+
+
+def _files(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
+    """Yield the jobs of a file as `job apply` reads it."""
+    name, form = wish.file or "the input", kind.upper()
+    try:
+        described = jobs_in(parse(text, form), name)
+    except ValueError as error:
+        raise ConfigError(f"{name} is not valid {form}: {error}") from None
+    _bounded(len(described), "jobs")
+    taken: set[str] = set()
+    for number, fields in enumerate(described, 1):
+        item = _Item(str(fields.get("name") or f"job {number}"))
+        if "script_file" in fields:
+            item.refusal = (
+                "`script_file` is not supported here; put the script in `script`, or use "
+                "`croncord job apply`"
+            )
+        else:
+            _take_file(item, dict(fields), wish, around, taken)
+        yield item
+
+
+def _take_file(
+    item: _Item, fields: dict[str, Any], wish: ImportWish, around: Around, taken: set[str]
+) -> None:
+    if wish.paused:
+        fields["paused"] = True
+    try:
+        spec = read_job_without_patterns(fields)  # see ImportService._check
+    except Invalid as error:
+        item.refusal = error.message
+        return
+    if spec.name in taken:
+        item.refusal = "another job in this file has the same name"
+        return
+    taken.add(spec.name)
+    [change] = plan([spec], around.jobs.named(spec.name), prune=False)
+    item.spec, item.change, item.version = change.spec, change.kind, change.version
+    item.differences = change.differences

@@ -1,0 +1,113 @@
+"""The alarm that nobody can agree on: a node that sees no majority says so by itself.
+
+It knows the channels from its own copy of the state. What it has to say stays in its memory until it
+is taken: once per loss that it is lost, and that it is over. A node that is stopped meanwhile says no
+more.
+"""
+
+import asyncio
+import logging
+from collections import deque
+
+import msgspec
+
+from croncord.clock import Clock
+from croncord.domain.notifications.model import Delivery, Kind, Notice
+from croncord.domain.notifications.routing import UNCONFIRMED_MAX, next_try
+from croncord.domain.runs.record import run_id
+from croncord.features.notifications.channels.webhook import DeliveryError
+from croncord.features.notifications.notifier import Send
+from croncord.state.port import Replica
+
+log = logging.getLogger(__name__)
+
+SILENT_SECONDS = 20.0
+"""So long a loss must last: elections and restarts take less."""
+LOOK_SECONDS = 1.0
+_WAITING_MAX = 100
+
+
+class QuorumAlarm:
+    """Runs on every node; only voters raise the alarm."""
+
+    def __init__(self, *, name: str, replica: Replica, clock: Clock, send: Send) -> None:
+        self._name = name
+        self._replica = replica
+        self._clock = clock
+        self._send = send
+        self._lost_at: float | None = None
+        self._told: tuple[str, ...] = ()
+        """Channels that were told of the loss that goes on."""
+        self._waiting: dict[str, deque[Delivery]] = {}
+        """The queue of each channel that has a sending task."""
+
+    async def run(self) -> None:
+        """Watch for ever; cancel to stop. A slow channel does not delay the others."""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                sending = set(self._waiting)
+                self._look()
+                for name in self._waiting.keys() - sending:
+                    tasks.create_task(self._send_queue(name))
+                await self._clock.sleep(LOOK_SECONDS)
+
+    def _look(self) -> None:
+        status, now = self._replica.status(), self._clock.monotonic()
+        if status.has_quorum:
+            if self._told:
+                self._add("quorum", self._told)
+            self._lost_at, self._told = None, ()
+            return
+        if self._lost_at is None:
+            self._lost_at = now
+        rule = self._replica.state.notify_rule
+        is_long = now - self._lost_at >= SILENT_SECONDS
+        if is_long and not self._told and rule.no_quorum and self._name in status.members:
+            self._told = rule.channels
+            self._add("no_quorum", rule.channels)
+
+    def _add(self, kind: Kind, channels: tuple[str, ...]) -> None:
+        at = self._clock.now()
+        for channel in channels:
+            queue = self._waiting.setdefault(channel, deque())
+            if len(queue) >= _WAITING_MAX:
+                queue.popleft()
+                log.error("channel %s was not notified of the loss of quorum", channel)
+            queue.append(
+                Delivery(
+                    id=run_id(self._name, at, kind, channel),
+                    channel=channel,
+                    notice=Notice(kind=kind, at=at, node=self._name),
+                    created_at=at,
+                    next_at=at,
+                )
+            )
+
+    async def _send_queue(self, name: str) -> None:
+        queue = self._waiting[name]
+        while queue:
+            await self._deliver(queue.popleft())
+        del self._waiting[name]
+
+    async def _deliver(self, delivery: Delivery) -> None:
+        """Retry with a growing delay until the channel accepts the notification or is deleted."""
+        while (channel := self._replica.state.channels.get(delivery.channel)) is not None:
+            try:
+                await self._send(self._replica.state, channel, delivery, lambda: None)
+            except DeliveryError as failure:
+                log.warning(
+                    "could not send the quorum notification to %s: %s", channel.name, failure
+                )
+                delivery = msgspec.structs.replace(
+                    delivery,
+                    tries=delivery.tries + 1,
+                    left=failure.left or delivery.left,
+                    unconfirmed=delivery.unconfirmed + failure.is_unconfirmed,
+                )
+            else:
+                return
+            if delivery.unconfirmed >= UNCONFIRMED_MAX:
+                return
+            now = self._clock.now()
+            retry_at = next_try(now, delivery.tries, reached=False)
+            await self._clock.sleep((retry_at - now).total_seconds())

@@ -1,0 +1,1 @@
+"""Notification channels: email, chat, paging, Alertmanager, webhooks and commands."""

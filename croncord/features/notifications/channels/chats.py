@@ -1,0 +1,250 @@
+"""Chats and phones that people read: each gets a notice in the form that its documentation asks for.
+
+Nothing in a notice can call a whole channel, whatever a job prints. The end of the output is shortened
+to what the service takes. If the rest is still too long, its last lines are replaced by their number.
+"""
+
+import json
+import re
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
+
+from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.text import (
+    calls_nobody,
+    circumstances,
+    headline,
+    output,
+    slack_escaped,
+)
+from croncord.features.notifications.channels.webhook import Answer, Receipt, Taken, post_json
+
+_BREAK: Final = "\u200b"
+_MARKS: Final = re.compile(r"([\\`*_~|\[\]#>])")
+_TAG: Final = re.compile(r"<(?=\S)")
+_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\w)")
+_FENCE: Final = "```"
+
+
+class Address(NamedTuple):
+    """Where a channel leads, with what opens it."""
+
+    url: str
+    key: str = ""
+    chat: str = ""
+
+
+class Told(NamedTuple):
+    """A notice on its way."""
+
+    id: str
+    """The same when it comes a second time."""
+    notice: Notice
+    link: str
+    """To the page of the run or the job; empty if there is none."""
+    cluster_id: str
+
+
+async def slack(to: Address, told: Told) -> Receipt:
+    """Post to an incoming webhook, which responds `ok`, or to a workflow, which responds in JSON."""
+    text = _message(told, 4000, slack_escaped)
+    return await post_json(
+        to.url, {"text": text}, taken=lambda answer: _says_ok(answer) or _has_ok_field(answer)
+    )
+
+
+async def mattermost(to: Address, told: Told) -> Receipt:
+    """Post to an incoming webhook, which answers `ok` and reads Markdown."""
+    text = _message(told, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
+    return await post_json(to.url, {"text": text}, taken=_says_ok)
+
+
+def without_tags(text: str) -> str:
+    """Break up `<url|label>`, `<users/all>` and HTML with an invisible character."""
+    return _TAG.sub(f"<{_BREAK}", text)
+
+
+def _no_mentions(text: str) -> str:
+    """Break up `@name`, which notifies a user or group in Mattermost and Telegram."""
+    return _MENTION.sub(f"@{_BREAK}", calls_nobody(text))
+
+
+def _says_ok(answer: Answer) -> str | None:
+    return "ok" if answer.said.strip() == "ok" else None
+
+
+def _has_ok_field(answer: Answer) -> str | None:
+    return "ok" if answer.fields.get("ok") is True else None
+
+
+def id_in(field: str) -> Taken:
+    """Look for what a service calls the message that it made."""
+    return lambda answer: str(answer.fields[field]) if field in answer.fields else None
+
+
+async def discord(to: Address, told: Told) -> Receipt:
+    """Post to a webhook; only with `wait` does the answer say whether the message was kept."""
+    parts = urlsplit(to.url)
+    query = urlencode({**dict(parse_qsl(parts.query)), "wait": "true"})
+    body = {
+        "content": _message(told, 2000, calls_nobody, marks=_MARKS),
+        "allowed_mentions": {"parse": []},
+    }
+    url = urlunsplit(parts._replace(query=query))
+    return await post_json(url, body, taken=id_in("id"))
+
+
+async def google_chat(to: Address, told: Told) -> Receipt:
+    """Post to a webhook, which answers with the message and refuses fields that it does not know."""
+    text = _message(told, 4000, without_tags)
+    return await post_json(to.url, {"text": text}, taken=id_in("name"))
+
+
+async def telegram(to: Address, told: Told) -> Receipt:
+    """Have a bot send plain text, with the output set as code."""
+    head = _head(told)
+    said = _fitting(output(told.notice), 4096 - _utf16(head) - 2, _utf16)
+    body: dict[str, Any] = {
+        "chat_id": to.chat,
+        "text": f"{head}\n\n{said}" if said else head,
+        "link_preview_options": {"is_disabled": True},
+    }
+    if said:
+        pre = {"type": "pre", "offset": _utf16(head) + 2, "length": _utf16(said)}
+        body["entities"] = [pre]
+    url = f"{to.url.rstrip('/')}/bot{to.key}/sendMessage"
+    return await post_json(url, body, taken=_has_ok_field, secrets=(to.key,))
+
+
+async def teams(to: Address, told: Told) -> Receipt:
+    """Start a workflow that posts a card.
+
+    It shows Adaptive Cards and nothing else. It answers 202 before it has run; what the older
+    connectors could not post is in the words of their 200.
+    """
+    said = _fitting(output(told.notice), 14_000, lambda part: len(json.dumps(part))).splitlines()[
+        -30:
+    ]
+    text: list[tuple[str, dict[str, str]]] = [
+        (f"CronCord: {headline(told.notice)}", {"weight": "Bolder"})
+    ]
+    text += [(line, {}) for line in circumstances(told.notice)]
+    text += [(line, {"fontType": "Monospace", "size": "Small"}) for line in said if line.strip()]
+    card: dict[str, Any] = {
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": [
+            {
+                "type": "RichTextBlock",
+                "spacing": "None",
+                "inlines": [{"type": "TextRun", "text": words} | looks],
+            }
+            for words, looks in text
+        ],
+    }
+    if told.link:
+        card["actions"] = [{"type": "Action.OpenUrl", "title": "Open", "url": told.link}]
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    return await post_json(
+        to.url,
+        {"type": "message", "attachments": [attachment]},
+        taken=_ran_or_will_run,
+    )
+
+
+def _ran_or_will_run(answer: Answer) -> str | None:
+    if answer.status == 202:
+        return "the Teams workflow was started; see its run history in Teams for the result"
+    return "" if answer.said.strip() in ("", "1") else None
+
+
+async def ntfy(to: Address, told: Told) -> Receipt:
+    """Publish as JSON, which goes to the server itself, with the topic in the message."""
+    server, _, topic = to.url.rstrip("/").rpartition("/")
+    is_good = told.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
+    lines = _first_lines(circumstances(told.notice), 3900, _utf8)
+    said = _fitting(output(told.notice), 3900 - _utf8(lines), _utf8)
+    body: dict[str, Any] = {
+        "topic": topic,
+        "title": f"CronCord: {headline(told.notice)}"[:250],
+        "message": "\n\n".join(filter(None, (lines, said))) or headline(told.notice),
+        "priority": 3 if is_good else 4,
+        "tags": ["white_check_mark" if is_good else "warning"],
+    }
+    if told.link:
+        body["click"] = told.link
+    headers = {"Authorization": f"Bearer {to.key}"} if to.key else {}
+    return await post_json(
+        f"{server}/",
+        body,
+        headers=headers,
+        taken=id_in("id"),
+        secrets=(to.key, topic),
+    )
+
+
+def _head(told: Told) -> str:
+    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
+    words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(told.link), _utf16)
+    return "\n".join(filter(None, (words, told.link)))
+
+
+def _message(
+    told: Told,
+    most: int,
+    escaped: Callable[[str], str],
+    *,
+    marks: re.Pattern[str] | None = None,
+) -> str:
+    """Return a notice of at most so many characters, with the end of the output set as code.
+
+    `marks` are characters that the chat would take for formatting outside of it.
+    """
+
+    def plain(words: str) -> str:
+        if marks is None:
+            return escaped(words.replace(_FENCE, f"``{_BREAK}`"))
+        return marks.sub(r"\\\1", escaped(words))
+
+    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
+    link = escaped(told.link)
+    words = _first_lines(lines, most - _utf16(link) - 1, lambda part: _utf16(plain(part)))
+    head = "\n".join(filter(None, (plain(words), link)))
+
+    def code(said: str) -> str:
+        return escaped(said.replace(_FENCE, f"``{_BREAK}`"))
+
+    room = most - _utf16(head) - 2 * len(_FENCE) - 3
+    said = code(_fitting(output(told.notice), room, lambda part: _utf16(code(part))))
+    return f"{head}\n{_FENCE}\n{said}\n{_FENCE}" if said else head
+
+
+def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str:
+    """Return as many whole lines as fit, at least one, and say how many are left out."""
+    text, kept = "\n".join(lines), len(lines)
+    while kept > 1 and size(text) > room:
+        kept -= 1
+        text = "\n".join((*lines[:kept], f"… and {len(lines) - kept} more lines"))
+    return text
+
+
+def _fitting(said: str, room: int, size: Callable[[str], int]) -> str:
+    """Return the longest end of a text that has room."""
+    low, high = 0, len(said)  # characters left out: `high` of them are enough
+    while low < high:
+        middle = (low + high) // 2
+        if size(said[middle:]) <= room:
+            high = middle
+        else:
+            low = middle + 1
+    return said[high:]
+
+
+def _utf16(text: str) -> int:
+    return len(text.encode("utf-16-le", "replace")) // 2
+
+
+def _utf8(text: str) -> int:
+    return len(text.encode(errors="replace"))

@@ -1,0 +1,113 @@
+"""Services that wake people: trouble opens an incident, its end closes it. One of each job is open at a time."""
+
+from typing import Any, Final
+from urllib.parse import quote
+
+from croncord.domain.notifications.text import circumstances, headline, output
+from croncord.features.notifications.channels.chats import Address, Told, id_in, without_tags
+from croncord.features.notifications.channels.webhook import Answer, Receipt, post_json
+
+_ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "test"})
+_PRESSING: Final = frozenset({"failure", "lost", "no_quorum"})
+_NOT_CALLED: Final = "not sent: notifications about unusual runs do not open incidents"
+
+
+async def pagerduty(to: Address, told: Told) -> Receipt:
+    """Send events by the Events API v2."""
+    url = f"{to.url.rstrip('/').removesuffix('/v2/enqueue')}/v2/enqueue"
+    event: dict[str, Any] = {"routing_key": to.key, "dedup_key": incident(told)}
+    opened = event | {
+        "event_action": "trigger",
+        "client": "CronCord",
+        "payload": {
+            "summary": f"CronCord: {headline(told.notice)}"[:1024],
+            "source": told.notice.node or told.cluster_id or "CronCord",
+            "severity": "error" if told.notice.kind in _PRESSING else "warning",
+            "timestamp": told.notice.at.isoformat(),
+            "component": told.notice.job,
+            "class": told.notice.kind,
+            "custom_details": _details(told),
+        },
+    }
+    if told.link:
+        opened |= {"client_url": told.link, "links": [{"href": told.link, "text": "Open"}]}
+    receipt = Receipt(_NOT_CALLED)
+    for body in _steps(told, opened, event | {"event_action": "resolve"}):
+        receipt = await post_json(url, body, taken=_is_event_taken, secrets=(to.key,))
+    return receipt
+
+
+def _is_event_taken(answer: Answer) -> str | None:
+    fields = answer.fields
+    return str(fields.get("message", "")) if fields.get("status") == "success" else None
+
+
+async def opsgenie(to: Address, told: Told) -> Receipt:
+    """Create and close alerts by the Alert API, which Jira Service Management has too."""
+    alerts = f"{to.url.rstrip('/').removesuffix('/v2/alerts')}/v2/alerts"
+    alias = incident(told)
+    close = f"{alerts}/{quote(alias, safe='')}/close?identifierType=alias"
+    words = "\n\n".join(filter(None, (*circumstances(told.notice), told.link, output(told.notice))))
+    opened: dict[str, Any] = {
+        "message": f"CronCord: {headline(told.notice)}"[:130],
+        "alias": alias,
+        "description": without_tags(f"{headline(told.notice)}\n\n{words}")[:15_000],
+        "source": "CronCord",
+        "entity": told.notice.job,
+        "priority": "P2" if told.notice.kind in _PRESSING else "P3",
+    }
+    closed = {"source": "CronCord", "note": headline(told.notice)}
+    receipt = Receipt(_NOT_CALLED)
+    for body in _steps(told, opened, closed):
+        receipt = await post_json(
+            close if body is closed else alerts,
+            body,
+            headers={"Authorization": f"GenieKey {to.key}"},
+            taken=id_in("result"),
+            secrets=(to.key,),
+        )
+    return receipt
+
+
+def incident(told: Told) -> str:
+    """Return what the incident is known by from its first notice to its end."""
+    notice = told.notice
+    about = {
+        "no_quorum": f"quorum/{notice.node}",
+        "quorum": f"quorum/{notice.node}",
+        "delayed": "delay",
+        "on_time": "delay",
+        "clock": f"clock/{notice.node}",
+        "calendar": f"calendar/{notice.calendar}",
+        "approval": f"approval/{notice.run_id}",
+        "test": f"test/{told.id}",
+    }
+    return f"croncord/{told.cluster_id}/{about.get(notice.kind) or f'job/{notice.job_id}'}"
+
+
+def _steps(told: Told, opened: dict[str, Any], closed: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return what is to be sent: a test opens an incident and closes it again.
+
+    Nobody is woken for a run that is only unusual: nothing would close the incident.
+    """
+    notice = told.notice
+    if notice.kind == "unusual":
+        return []
+    if notice.kind == "test":
+        return [opened, closed]
+    is_over = (notice.kind in _ENDS and not (notice.still or notice.leaves_alert_open)) or (
+        notice.kind == "calendar" and not notice.detail
+    )
+    return [closed if is_over else opened]
+
+
+def _details(told: Told) -> dict[str, str]:
+    notice = told.notice
+    details = {
+        "job": notice.job,
+        "run": notice.run_id,
+        "node": notice.node,
+        "circumstances": "\n".join(circumstances(notice)),
+        "output": output(notice),
+    }
+    return {name: value for name, value in details.items() if value}

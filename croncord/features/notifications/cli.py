@@ -1,0 +1,249 @@
+"""`croncord notification`: what was told to whom, where notices go, and what the cluster itself tells."""
+
+import argparse
+from datetime import UTC, datetime
+from typing import Any, get_args
+
+from croncord.cli import words
+from croncord.cli.calling import connected
+from croncord.cli.client import Client
+from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
+from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
+from croncord.cli.wire import path_of
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import ChannelKind
+from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.features.notifications.cli_settings import add_settings
+from croncord.features.secrets.cli import read_value
+
+_STATES = ("pending", "delivered", "dropped")
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `notification` and its verbs."""
+    verbs = add_noun(
+        nouns,
+        "notification",
+        "manage alerts and notification channels (email, chat, on-call, webhook)",
+    )
+    listed = add_verb(
+        verbs,
+        "list",
+        connected(list_notifications),
+        "show the delivery history, including pending notifications, newest first",
+        example="croncord notification list --job nightly-backup\n"
+        "croncord notification list --state pending --json",
+    )
+    listed.add_argument(
+        "--job", action=SingleValue, metavar="NAME", help="only notifications about this job"
+    )
+    listed.add_argument(
+        "--state",
+        action="append",
+        choices=_STATES,
+        help="only notifications in this state (repeatable)",
+    )
+    listed.add_argument(
+        "--limit",
+        type=at_least_one,
+        default=50,
+        metavar="N",
+        help="maximum number of notifications; default: 50",
+    )
+    _add_channels(verbs)
+    add_settings(verbs)
+
+
+def _add_channels(verbs: Verbs[Any]) -> None:
+    add_verb(
+        verbs,
+        "channels",
+        connected(list_channels),
+        "list notification channels",
+        example="croncord notification channels",
+    )
+    put = add_verb(
+        verbs,
+        "set-channel",
+        connected(set_channel),
+        "create or replace a channel; prompts for its URL and key, or reads them from files",
+        example=(
+            "croncord notification set-channel ops-chat slack --default\n"
+            "croncord notification set-channel oncall pagerduty --key-file pagerduty.key\n"
+            "croncord notification set-channel ops-mail email --to ops@example.com"
+        ),
+    )
+    put.add_argument("name", metavar="NAME", help="channel name")
+    put.add_argument("kind", choices=get_args(ChannelKind), help="channel type")
+    put.add_argument(
+        "--default",
+        action="store_true",
+        help="also make it a default channel, which receives the alerts of all jobs without their own channels or a routing rule",
+    )
+    put.add_argument("--file", metavar="FILE|-", help="read the URL from this file")
+    put.add_argument(
+        "--address",
+        default="",
+        metavar="URL",
+        help="the channel's URL; use this option only if the URL is not secret, such as the address of a self-hosted server",
+    )
+    put.add_argument(
+        "--key-file",
+        metavar="FILE|-",
+        help="for pagerduty, opsgenie, telegram, ntfy and alertmanager channels: read the key from this file",
+    )
+    put.add_argument("--chat", default="", metavar="ID", help="for telegram channels: the chat ID")
+    put.add_argument(
+        "--body-file",
+        metavar="FILE|-",
+        help="for webhook channels: file with a custom JSON body to send instead of the default payload",
+    )
+    put.add_argument(
+        "--to",
+        action="extend",
+        type=entries,
+        default=[],
+        metavar="ADDRESS",
+        help="for email channels: recipient address; repeatable",
+    )
+    put.add_argument(
+        "--command",
+        default="",
+        metavar="NAME",
+        help="for command channels: the name of a command defined with `serve --notify-command`",
+    )
+    delete = add_verb(
+        verbs,
+        "delete-channel",
+        connected(delete_channel),
+        "delete a channel that is not in use",
+        example="croncord notification delete-channel ops-chat",
+        prints_data=False,
+    )
+    delete.add_argument("name", metavar="NAME", help="channel name")
+    test = add_verb(
+        verbs,
+        "test",
+        connected(test_channel),
+        "send a test notification to a channel",
+        example="croncord notification test ops-chat",
+    )
+    test.add_argument("name", metavar="NAME", help="channel name")
+
+
+async def list_notifications(client: Client, args: argparse.Namespace) -> None:
+    """Print deliveries."""
+    query = {"job": args.job, "state": args.state, "limit": str(args.limit)}
+    answer = await client.get(path_of("notifications"), query)
+    if args.json:
+        say_json(answer)
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("CREATED", lambda n: words.relative(n["created_at"], now)),
+        Column("MESSAGE", lambda n: words.cell(n["text"])),
+        Column("CHANNEL", lambda n: words.cell(n["channel"])),
+        Column("STATE", lambda n: n["state"]),
+        Column("ATTEMPTS", lambda n: str(n["tries"]), align="right"),
+        Column("LAST RESPONSE", lambda n: words.cell(_last_answer(n)) or "-"),
+    ]
+    say_table(columns, answer["items"], "No notifications found.")
+
+
+def _last_answer(notification: dict[str, Any]) -> str:
+    if notification.get("awaits_confirmation"):
+        return "sent; waiting for the SMTP server to confirm"
+    attempts = notification["attempts"]
+    error = attempts[-1]["error"] if attempts else ""
+    if notification["detail"] and not (error and notification["state"] == "pending"):
+        return str(notification["detail"])
+    return str(error or attempts[-1].get("answer") or "delivered") if attempts else ""
+
+
+async def list_channels(client: Client, args: argparse.Namespace) -> None:
+    """Print channels."""
+    answer = await list_of_channels(client)
+    if args.json:
+        say_json(answer)
+        return
+    columns = [
+        Column("NAME", lambda c: words.cell(c["name"])),
+        Column("TYPE", lambda c: c["kind"]),
+        Column("DESTINATION", lambda c: words.cell(c["shown"])),
+        Column("DEFAULT", lambda c: "yes" if c["is_default"] else "-"),
+        Column("USED BY", lambda c: words.cell(", ".join(c["jobs"])) or "-"),
+        Column(
+            "READABLE",
+            lambda c: "yes" if c["is_readable"] else "no (cannot decrypt; set the channel again)",
+        ),
+    ]
+    say_table(columns, answer["items"], "There are no channels.")
+    warn_of_unreported_failures(answer)
+
+
+async def set_channel(client: Client, args: argparse.Namespace) -> None:
+    """Make a channel or replace it."""
+    kind = KINDS[args.kind]
+    if args.file and "url" not in (*kind.needs, *kind.takes):
+        raise Invalid([FieldError("file", f"is not supported for {args.kind} channels")])
+    url = args.address
+    if args.file or ("url" in kind.needs and not url):
+        url = read_value(args.file, "URL: ").strip()
+    key = ""
+    if args.key_file or "key" in kind.needs:
+        key = read_value(args.key_file, "Key: ").strip()
+    body = {
+        "url": url,
+        "key": key,
+        "chat": args.chat,
+        "to": args.to,
+        "command": args.command,
+        "body": read_value(args.body_file) if args.body_file else "",
+        "make_default": args.default,
+    }
+    given = {name: value for name, value in body.items() if value}
+    channel = await client.put(
+        path_of("notifications", "channels", args.name), {"kind": args.kind} | given
+    )
+    if args.json:
+        say_json(channel)
+        return
+    say(
+        f"Saved channel {words.cell(channel['name'])}. Destination: {words.cell(channel['shown'])}."
+    )
+    if channel.get("hint"):
+        say(f"Hint: {words.cell(channel['hint'])}.")
+    if args.default:
+        say("It is a default channel.")
+    warn_of_unreported_failures(await list_of_channels(client))
+
+
+async def delete_channel(client: Client, args: argparse.Namespace) -> None:
+    """Delete a channel."""
+    await client.delete(path_of("notifications", "channels", args.name))
+    say(f"Deleted channel {words.cell(args.name)}.")
+
+
+async def test_channel(client: Client, args: argparse.Namespace) -> None:
+    """Send a test."""
+    made = await client.post(path_of("notifications", "channels", args.name, "test"), {})
+    name, attempts = words.cell(args.name), made["attempts"]
+    if args.json:
+        say_json(made)
+    elif made.get("awaits_confirmation"):
+        say(
+            f"Sent the test notification to {name}, but the SMTP server has not confirmed it yet. "
+            "See `croncord notification list`."
+        )
+    elif not attempts:
+        say(f"Queued a test notification for {name}. See `croncord notification list`.")
+    elif error := attempts[-1]["error"]:
+        raise CronCordError(
+            f"the test notification to {name} failed: {words.cell(error)}",
+            hint="Delivery will be retried. See `croncord notification list`.",
+        )
+    else:
+        say(
+            f"Delivered the test notification to {name}. Response: {words.cell(attempts[-1].get('answer') or 'empty')}"
+        )

@@ -1,0 +1,346 @@
+"""The leader's voice: raises alarms, hands notices to their channels, confirms what was taken.
+
+It runs beside the dispatcher and is not waited for by anything that launches. What it knows besides
+the agreed state it can forget: a new leader tries every delivery that is not confirmed, so each
+arrives at least once; one that was handed over and not confirmed arrives twice, with the same id.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from datetime import datetime
+from itertools import islice
+
+from croncord.clock import Clock
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import Channel, Delivery, Watch
+from croncord.domain.notifications.routing import (
+    LONGEST_DELAY_SECONDS,
+    is_overdue,
+    next_try,
+    takes_too_long,
+)
+from croncord.errors import CronCordError, NoLeader
+from croncord.features.notifications.alerts.external_runs import ping_url_checks
+from croncord.features.notifications.alerts.missed_runs import Expectations
+from croncord.features.notifications.alerts.sla import Deadlines
+from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
+from croncord.state.commands import AnyCommand
+from croncord.state.notify_commands import DeliveryResult, RaiseAlarms, RecordDeliveries
+from croncord.state.ping_commands import CheckExternalRuns
+from croncord.state.port import Replica, ReplicaStatus
+from croncord.state.state import ClusterState, Outcome
+
+BATCH = 500
+_NOTHING = Watch()
+
+
+def alarms(
+    state: ClusterState,
+    now: datetime,
+    expectations: Expectations,
+    deadlines: Deadlines,
+    *,
+    term: int,
+    by: str,
+) -> RaiseAlarms | None:
+    """Return what is to be told of now, at most `BATCH` of each; None for nothing."""
+    late = [
+        job_id
+        for job_id, watch in state.watches.items()
+        if watch.since is not None
+        and (job := state.jobs.get(job_id)) is not None
+        and is_overdue(job, watch, now)
+        and expectations.is_late(state, job, watch.since, now)
+    ][:BATCH]
+    expectations.keep(state.watches)
+    too_long = [
+        run.id
+        for run in state.open_runs.values()
+        if (job := state.jobs.get(run.job_id)) is not None
+        and job.spec.notify.too_long_seconds is not None
+        and takes_too_long(job, run, state.watches.get(job.id, _NOTHING), now)
+    ][:BATCH]
+    found = deadlines.check(state, now)
+    ends_delay_alert = state.cluster_delays.has_ended(now)
+    if not (late or too_long or found.of_runs or found.missed or ends_delay_alert):
+        return None
+    return RaiseAlarms(
+        at=now,
+        by=by,
+        term=term,
+        late=tuple(late),
+        too_long=tuple(too_long),
+        deadlines=tuple(found.of_runs[:BATCH]),
+        missed_deadlines=tuple(found.missed[:BATCH]),
+        ends_delay_alert=ends_delay_alert,
+    )
+
+
+log = logging.getLogger(__name__)
+
+ALARM_SECONDS = 5.0
+RETRY_SECONDS = 1.0
+_IN_A_ROW = 20
+_RESULTS_MAX = 200
+
+_APART_SECONDS = 1.1
+"""Between notices to a channel that said that they come too fast: chats take one a second."""
+
+Send = Callable[[ClusterState, Channel, Delivery, Callable[[], None]], Awaitable[Receipt]]
+"""Sends a notification to a channel; see `Senders.send`. Raises DeliveryError."""
+
+
+class Notifier:
+    """Runs on every node and speaks while its node leads."""
+
+    def __init__(self, *, name: str, replica: Replica, clock: Clock, send: Send) -> None:
+        self._by = f"node:{name}"
+        self._replica = replica
+        self._clock = clock
+        self._send = send
+        self._news = asyncio.Event()
+        self._term = 0
+        self._known = 0
+        self._look_at = 0.0
+        self._expectations = Expectations()
+        self._deadlines = Deadlines()
+        self._busy: dict[str, asyncio.Task[None]] = {}
+        """Channels that are being handed notices; one task each, so they come in order."""
+        self._backoff: dict[str, tuple[int, float]] = {}
+        """Channels that cannot be reached: how often, and until when they are left alone."""
+        self._hurried: set[str] = set()
+        """Channels that notices came too fast for."""
+        self._results: dict[str, DeliveryResult] = {}
+        """What happened and is not agreed yet, by delivery."""
+        self._sent: set[str] = set()
+        """Deliveries that await confirmation and are not yet marked so in the replicated state."""
+
+    async def run(self) -> None:
+        """Speak for ever; cancel to stop."""
+        unsubscribe = self._replica.subscribe(self._on_applied)
+        unwatch = self._replica.on_status_change(lambda _: self._news.set())
+        try:
+            while True:
+                await self._round()
+        finally:
+            unsubscribe()
+            unwatch()
+            await self._forget()
+
+    async def _round(self) -> None:
+        self._news.clear()
+        status = self._replica.status()
+        if status.role != "leader":
+            await self._forget()
+            await self._news.wait()
+            return
+        try:
+            wait_seconds = await self._tick(status)
+        except CronCordError as error:
+            # No quorum, or an unknown outcome: the deliveries stay agreed, the next round goes on.
+            log.warning(
+                "could not record notification deliveries: %s",
+                error,
+                extra={"action": "notify_failed"},
+            )
+            wait_seconds = RETRY_SECONDS
+        await self._pause(wait_seconds)
+
+    async def _tick(self, status: ReplicaStatus) -> float:
+        """Do everything that can be done now; returns seconds until the next look."""
+        if self._term != status.term:
+            await self._forget()
+            await self._replica.barrier()
+            self._term = status.term
+        if self._clock.monotonic() >= self._look_at:
+            await self._raise_alarms()
+        await self._record()
+        self._known = len(self._replica.state.deliveries)
+        return self._dispatch()
+
+    async def _raise_alarms(self) -> None:
+        self._look_at = self._clock.monotonic() + ALARM_SECONDS
+        state, now = self._replica.state, self._clock.now()
+        command = alarms(
+            state, now, self._expectations, self._deadlines, term=self._term, by=self._by
+        )
+        if self._deadlines.next_at is not None:
+            seconds = max(RETRY_SECONDS, (self._deadlines.next_at - now).total_seconds())
+            self._look_at = min(self._look_at, self._clock.monotonic() + seconds)
+        if command is not None:
+            await self._propose(command)
+        if checks := tuple(islice(ping_url_checks(self._replica.state, now), BATCH)):
+            await self._propose(
+                CheckExternalRuns(at=now, by=self._by, term=self._term, checks=checks)
+            )
+
+    async def _record(self) -> None:
+        """Have agreed what became of deliveries; kept until it is."""
+        while self._results or self._sent:
+            sent = tuple(sorted(self._sent))
+            batch = dict(list(self._results.items())[:_RESULTS_MAX])
+            await self._propose(
+                RecordDeliveries(
+                    at=self._clock.now(),
+                    by=self._by,
+                    term=self._term,
+                    results=tuple(batch.values()),
+                    sent=sent,
+                )
+            )
+            self._sent.difference_update(sent)
+            for delivery_id in batch:
+                del self._results[delivery_id]
+
+    async def _propose(self, command: AnyCommand) -> None:
+        outcome = await self._replica.propose(command)
+        if outcome.refusal is not None:
+            raise NoLeader(outcome.refusal.message)
+
+    def _dispatch(self) -> float:
+        """Start a task for each channel that something is due for; returns when to look again."""
+        now, ticks = self._clock.now(), self._clock.monotonic()
+        wait_seconds = max(0.0, self._look_at - ticks)
+        due: dict[str, list[Delivery]] = {}
+        for delivery in self._replica.state.deliveries.values():
+            name = delivery.channel
+            if delivery.id in self._results or name in self._busy:
+                continue
+            left = (delivery.next_at - now).total_seconds()
+            if left > LONGEST_DELAY_SECONDS:
+                left = 0.0  # by a clock that was ahead and has been set back
+            left = max(left, self._backoff.get(name, (0, ticks))[1] - ticks)
+            if left > 0:
+                wait_seconds = min(wait_seconds, left)
+            else:
+                due.setdefault(name, []).append(delivery)
+        for name, deliveries in due.items():
+            task = asyncio.create_task(self._serve(name, deliveries[:_IN_A_ROW]))
+            self._busy[name] = task
+        return wait_seconds
+
+    async def _serve(self, name: str, deliveries: list[Delivery]) -> None:
+        """Hand notices to one channel, in order, until it cannot be reached."""
+        try:
+            for delivery in deliveries:
+                if not await self._try(name, delivery):
+                    return
+                if apart_seconds := self._apart_seconds(name):
+                    await self._clock.sleep(apart_seconds)
+        finally:
+            del self._busy[name]
+            self._news.set()
+
+    def _apart_seconds(self, name: str) -> float:
+        channel = self._replica.state.channels.get(name)
+        usual = KINDS[channel.kind].apart_seconds if channel is not None else 0.0
+        return max(usual, _APART_SECONDS) if name in self._hurried else usual
+
+    async def _try(self, name: str, delivery: Delivery) -> bool:
+        channel = self._replica.state.channels.get(name)
+        if channel is None:
+            return False  # deleted meanwhile, and its deliveries with it
+        receipt, failure = Receipt(), None
+        try:
+            receipt = await self._attempt(channel, delivery)
+        except DeliveryError as error:
+            receipt, failure = Receipt(refused=error.refused), error
+        except Exception:
+            # A fault of ours: this delivery is noted as failed and tried again, the others go on.
+            log.exception("internal error while sending a notification to %s", name)
+            message = "internal error while sending the notification; see the daemon log"
+            failure = DeliveryError(message, reached=True)
+        for told in filter(None, (receipt.refused, failure and (str(failure) or "unknown"))):
+            log.warning(
+                "could not deliver a notification to %s: %s",
+                name,
+                told,
+                extra={"action": "undelivered"},
+            )
+        self._note(delivery, failure, receipt)
+        return self._may_go_on(name, failure)
+
+    async def _attempt(self, channel: Channel, delivery: Delivery) -> Receipt:
+        """Send the notification, or first count the copy that an earlier leader left unconfirmed."""
+        if delivery.sent_by:
+            raise DeliveryError(
+                f"the leader changed while {delivery.sent_by.removeprefix('node:')} waited for the "
+                "SMTP server's confirmation; the email was sent and may have been delivered",
+                reached=True,
+                is_unconfirmed=True,
+            )
+
+        def on_sent() -> None:
+            if self._replica.state.level >= 4:
+                self._sent.add(delivery.id)
+                self._news.set()
+
+        return await self._send(self._replica.state, channel, delivery, on_sent)
+
+    def _note(self, delivery: Delivery, failure: DeliveryError | None, receipt: Receipt) -> None:
+        """Keep what is to be agreed on."""
+        self._sent.discard(delivery.id)
+        is_unconfirmed = failure is not None and failure.is_unconfirmed
+        left = failure.left if failure else ()
+        if self._replica.state.level < 2:
+            if left or receipt.refused:
+                # Who is left cannot be agreed on yet. Those who have it must not get it again.
+                left, failure = (), None
+            receipt = Receipt()
+        self._results[delivery.id] = DeliveryResult(
+            delivery_id=delivery.id,
+            at=self._clock.now(),
+            error=(str(failure) or "unknown") if failure else "",
+            reached=failure is None or failure.reached,
+            more=delivery.notice.more,
+            left=left,
+            refused=receipt.refused,
+            answer=receipt.answer,
+            is_unconfirmed=is_unconfirmed and self._replica.state.level >= 4,
+        )
+        self._news.set()
+
+    def _may_go_on(self, name: str, failure: DeliveryError | None) -> bool:
+        """Whether a channel can be given the next notice now; else it is left alone for a while."""
+        if failure is None or failure.reached:
+            self._backoff.pop(name, None)
+            return True
+        times = self._backoff.get(name, (0, 0.0))[0] + 1
+        seconds = failure.wait_seconds
+        if seconds is None:
+            now = self._clock.now()
+            seconds = (next_try(now, times, reached=False) - now).total_seconds()
+        else:
+            self._hurried.add(name)
+        seconds = min(max(seconds, _APART_SECONDS), LONGEST_DELAY_SECONDS)
+        self._backoff[name] = (times, self._clock.monotonic() + seconds)
+        return False
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait for news, at most that long by the clock."""
+        waits = {
+            asyncio.create_task(self._clock.sleep(seconds)),
+            asyncio.create_task(self._news.wait()),
+        }
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in waits:
+                task.cancel()
+
+    async def _forget(self) -> None:
+        """Stop what is under way: it is another leader's, who will do it again if need be."""
+        tasks = list(self._busy.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._results.clear()
+        self._sent.clear()
+        self._backoff.clear()
+        self._hurried.clear()
+        self._term = 0
+
+    def _on_applied(self, _index: int, _command: AnyCommand, _outcome: Outcome) -> None:
+        if len(self._replica.state.deliveries) > self._known:
+            self._news.set()

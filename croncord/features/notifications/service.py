@@ -1,0 +1,413 @@
+"""Notifications: channels, the cluster's own settings, and what was told to whom."""
+
+import json
+import secrets
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from typing import Literal, NamedTuple
+from urllib.parse import urlsplit
+
+import msgspec
+
+from croncord.clock import to_milliseconds
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.notifications.body_template import wrong_body
+from croncord.domain.notifications.channel_kinds import KINDS, ChannelField
+from croncord.domain.notifications.model import (
+    CHANNEL_SEAL,
+    CHANNELS_LISTED_MAX,
+    HEARTBEAT_SEAL,
+    Channel,
+    ChannelName,
+    Delivery,
+    Heartbeat,
+    NotifySettings,
+    ReportPlan,
+)
+from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.domain.notifications.text import headline
+from croncord.domain.runs.record import milliseconds
+from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
+from croncord.features.notifications.schemas import (
+    ChannelBody,
+    ChannelView,
+    HeartbeatBody,
+    NotifySettingsBody,
+    channel_view,
+    notification_view,
+    settings_view,
+    without_responses,
+)
+from croncord.features.notifications.smtp_settings import smtp_errors, updated_smtp
+from croncord.net.http_client import mail_address_error, shown_url, wrong_url
+from croncord.protocol.ports import Vault
+from croncord.schedule.zones import zone_info
+from croncord.service.caller import Caller
+from croncord.service.filters import Values, values_of
+from croncord.service.job_references import job_names_by
+from croncord.service.lookup import find_job, sees_job_id
+from croncord.service.paging import page
+from croncord.service.state_client import StateClient
+from croncord.service.views import Json, Rows
+from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, SetNotifySettings
+
+State = Literal["", "pending", "delivered", "dropped"]
+
+ANSWER_SECONDS = 15.0
+"""So long a test waits for what its channel answers."""
+
+
+class Recipients(NamedTuple):
+    """Where a job's notifications go after defaults and routing rules, and for which events."""
+
+    channels: tuple[str, ...]
+    events: tuple[str, ...]
+
+
+class NotificationService:
+    """What people see and do of notifications."""
+
+    def __init__(
+        self, state_client: StateClient, vault: Vault | None, policy: SecurityPolicy
+    ) -> None:
+        self._policy = policy
+        self._state_client = state_client
+        self._vault = vault
+
+    # What was told
+
+    async def list(
+        self,
+        caller: Caller,
+        *,
+        job: str = "",
+        state: Values = "",
+        limit: int = 100,
+        cursor: str = "",
+        stale: bool = False,
+    ) -> Json:
+        """Return a page of deliveries, newest first: those that wait, and the last that are over."""
+        caller.require("viewer")
+        agreed = await self._state_client.read(stale=stale)
+        job_id = find_job(agreed, caller, job).id if job else ""
+        states = values_of(state)
+        found = [
+            delivery
+            for table in (agreed.deliveries, agreed.delivered)
+            for delivery in table.values()
+            if (not job_id or delivery.notice.job_id == job_id)
+            and (not states or delivery.state in states)
+            and sees_job_id(agreed, caller, delivery.notice.job_id)
+        ]
+        shown, next_cursor = page(
+            ((milliseconds(it.created_at), it.id, it) for it in found),
+            descending=True,
+            limit=limit,
+            cursor=cursor,
+        )
+        if not caller.may("admin"):
+            shown = [without_responses(it) for it in shown]
+        items = [notification_view(it, headline(it.notice)) for it in shown]
+        return {
+            "items": write_fields(items),
+            "next_cursor": next_cursor,
+            "pending": sum(delivery.state == "pending" for delivery in found),
+        }
+
+    # Channels
+
+    async def channels(self, caller: Caller, *, stale: bool = False) -> Rows:
+        """Return the channels by name, for those who may name them in jobs."""
+        caller.require_some_job("edit")
+        agreed = await self._state_client.read(stale=stale)
+        return await self._views(caller, *(it for _, it in sorted(agreed.channels.items())))
+
+    async def put_channel(self, caller: Caller, name: str, fields: Json) -> Json:
+        """Create a channel or replace it. Raises Invalid."""
+        caller.require("admin")
+        _check_name(name)
+        body = read_fields(ChannelBody, fields)
+        agreed = await self._state_client.read()
+        old = agreed.channels.get(name)
+        is_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
+        is_kept = (
+            old is not None and old.kind == body.kind and is_secret and not (body.url or body.key)
+        )
+        errors = _channel_errors(body, is_kept=is_kept)
+        if is_secret and not is_kept and not errors:
+            errors += self._host_errors("url", urlsplit(body.url or KINDS[body.kind].url).hostname)
+        if body.make_default and len({*agreed.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
+            message = (
+                f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
+            )
+            errors.append(FieldError("make_default", message))
+        if errors:
+            raise Invalid(errors)
+        sealed, key_id, shown = b"", "", body.command or ", ".join(body.to)
+        if is_kept and old is not None:
+            sealed, key_id, shown = old.sealed, old.key_id, old.shown
+        elif is_secret:
+            sealed, key_id = self._seal(f"{CHANNEL_SEAL}{name}", _secret_of(body))
+            shown = shown_url(body.url or KINDS[body.kind].url)
+
+        def command(at: datetime) -> PutChannel:
+            channel = Channel(
+                name=name,
+                kind=body.kind,
+                shown=shown,
+                sealed=sealed,
+                key_id=key_id,
+                to=body.to,
+                command=body.command,
+                chat=body.chat,
+                body=body.body,
+                updated_at=at,
+                updated_by=caller.name,
+            )
+            return PutChannel(at=at, by=caller.name, channel=channel)
+
+        channel = await self._state_client.propose(command)
+        if body.make_default and name not in self._state_client.state.notify_rule.channels:
+            await self._state_client.propose(lambda at: self._adding_default(caller, name, at))
+        return (await self._views(caller, channel))[0]
+
+    def _adding_default(self, caller: Caller, name: str, at: datetime) -> SetNotifySettings:
+        old = self._state_client.state.notify_rule
+        settings = msgspec.structs.replace(
+            old,
+            channels=tuple(dict.fromkeys((*old.channels, name))),
+            updated_at=to_milliseconds(at),
+            updated_by=caller.name,
+        )
+        return SetNotifySettings(at=at, by=caller.name, settings=settings)
+
+    def reports_failures(self) -> bool:
+        """Whether any channel receives job failures, according to this node's copy of the state."""
+        agreed = self._state_client.state
+        rule = agreed.notify_rule
+        if "failure" in rule.on and (rule.channels or rule.routes):
+            return True
+        return bool(agreed.channels) and any(
+            "failure" in kinds_of(job, rule) and channels_of(job, rule)
+            for job in agreed.jobs.values()
+            if job.spec.notify.channels or job.spec.notify.on
+        )
+
+    def recipients(self, caller: Caller, job: str) -> Recipients:
+        """Return the channels and events that apply to a job. Raises NotFound."""
+        agreed = self._state_client.state
+        found, rule = find_job(agreed, caller, job), agreed.notify_rule
+        return Recipients(channels_of(found, rule), kinds_of(found, rule))
+
+    async def delete_channel(self, caller: Caller, name: str) -> None:
+        """Delete a channel. Raises NotFound; Conflict while a job or the settings name it."""
+        caller.require("admin")
+        await self._state_client.propose(lambda at: DeleteChannel(at=at, by=caller.name, name=name))
+
+    async def test(self, caller: Caller, name: str) -> Json:
+        """Send a notice to a channel; returns how the first try went, unless that takes long.
+
+        Raises NotFound.
+        """
+        caller.require("admin")
+        key = f"test-{secrets.token_hex(8)}"
+        delivery = await self._state_client.propose(
+            lambda at: SendTest(at=at, by=caller.name, delivery_id=key, channel=name)
+        )
+        delivery = await self._tried(delivery)
+        shown: Json = write_fields(notification_view(delivery, headline(delivery.notice)))
+        return shown
+
+    async def _tried(self, delivery: Delivery) -> Delivery:
+        """Return the delivery once the leader has tried it, or as it is after a while."""
+        clock = self._state_client.clock
+        until = clock.monotonic() + ANSWER_SECONDS
+        while delivery.tries == 0 and clock.monotonic() < until:
+            await clock.sleep(0.1)
+            agreed = self._state_client.state
+            known = agreed.deliveries.get(delivery.id) or agreed.delivered.get(delivery.id)
+            delivery = known or delivery
+        return delivery
+
+    # Settings
+
+    async def settings(self, caller: Caller, *, stale: bool = False) -> Json:
+        """Return the cluster's own settings."""
+        caller.require("admin")
+        return _settings((await self._state_client.read(stale=stale)).notify_rule)
+
+    async def put_settings(self, caller: Caller, fields: Json) -> Json:
+        """Replace the cluster's own settings; what is secret stays unless it is given."""
+        caller.require("admin")
+        body = read_fields(NotifySettingsBody, fields)
+        agreed = await self._state_client.read()
+        old = agreed.notify_rule
+        errors = [*smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]
+        errors += _report_errors(body.report)
+        if not errors:
+            errors += self._host_errors("smtp.host", body.smtp.host)
+            if (oauth := body.smtp.oauth) is not None:
+                host = urlsplit(oauth.token_url).hostname
+                errors += self._host_errors("smtp.oauth.token_url", host)
+            errors += self._host_errors(
+                "heartbeat.url", urlsplit(body.heartbeat.url or "").hostname
+            )
+        if errors:
+            raise Invalid(errors)
+        smtp = updated_smtp(body.smtp, old.smtp, self._seal)
+        heartbeat = self._heartbeat(body.heartbeat, old)
+
+        def command(at: datetime) -> SetNotifySettings:
+            settings = NotifySettings(
+                on=tuple(dict.fromkeys(body.on)),
+                channels=tuple(dict.fromkeys(body.channels)),
+                report=old.report if body.report is None else body.report,
+                routes=old.routes if body.routes is None else body.routes,
+                smtp=smtp,
+                heartbeat=heartbeat,
+                no_quorum=body.no_quorum,
+                url=body.url,
+                public_url=old.public_url,
+                updated_at=to_milliseconds(at),
+                updated_by=caller.name,
+            )
+            return SetNotifySettings(at=at, by=caller.name, settings=settings)
+
+        return _settings(await self._state_client.propose(command))
+
+    def _host_errors(self, field: str, host: str | None) -> Iterator[FieldError]:
+        if host and (message := self._policy.host_error(host)):
+            yield FieldError(field, message)
+
+    def _heartbeat(self, body: HeartbeatBody, old: NotifySettings) -> Heartbeat:
+        every = body.every_seconds
+        if body.url is None:
+            return msgspec.structs.replace(old.heartbeat, every_seconds=every)
+        if not body.url:
+            return Heartbeat(every_seconds=every)
+        sealed, key_id = self._seal(HEARTBEAT_SEAL, body.url)
+        return Heartbeat(
+            shown=shown_url(body.url), sealed=sealed, key_id=key_id, every_seconds=every
+        )
+
+    def _seal(self, name: str, value: str) -> tuple[bytes, str]:
+        if self._vault is None:
+            raise NotReady("this node has no encryption key, so it cannot store secrets")
+        return self._vault.seal(name, value), self._vault.key_id
+
+    async def _views(self, caller: Caller, *channels: Channel) -> Rows:
+        if not channels:
+            return []
+        state = self._state_client.state
+        jobs = await job_names_by(state, caller, lambda spec: spec.notify.channels)
+        return [self._channel(caller, it, jobs.get(it.name, ())) for it in channels]
+
+    def _channel(self, caller: Caller, channel: Channel, jobs: Iterable[str]) -> Json:
+        agreed = self._state_client.state
+        is_sealed_for_us = self._vault is not None and self._vault.opens(channel.key_id)
+        view: ChannelView = channel_view(
+            channel,
+            is_default=channel.name in agreed.notify_rule.channels,
+            jobs=[*jobs],
+            is_readable=not channel.sealed or is_sealed_for_us,
+            shows_body=caller.may("admin"),
+        )
+        fields: Json = write_fields(view)
+        return fields
+
+
+def _settings(settings: NotifySettings) -> Json:
+    fields: Json = write_fields(settings_view(settings))
+    return fields
+
+
+class _Named(msgspec.Struct):
+    name: ChannelName
+
+
+def _check_name(name: str) -> None:
+    try:
+        msgspec.convert({"name": name}, _Named)
+    except msgspec.ValidationError:
+        message = (
+            "must be at most 64 letters, digits or `._-` characters, and must start with a "
+            "letter or digit"
+        )
+        raise Invalid([FieldError("name", message)]) from None
+    if name.endswith("\n"):  # which `$` lets pass
+        raise Invalid([FieldError("name", "must not end with a newline")])
+
+
+def _secret_of(body: ChannelBody) -> str:
+    """Return what is sealed: of a webhook its address, as ever; of the others their key too."""
+    return body.url if body.kind == "webhook" else json.dumps({"url": body.url, "key": body.key})
+
+
+def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
+    kind = KINDS[body.kind]
+    given: dict[ChannelField, object] = {
+        "url": body.url,
+        "key": body.key,
+        "chat": body.chat,
+        "to": body.to,
+        "command": body.command,
+        "body": body.body,
+    }
+    wrong = [
+        FieldError(field, f"is not supported for {body.kind} channels")
+        for field, value in given.items()
+        if value and field not in (*kind.needs, *kind.takes)
+    ]
+    wrong += [
+        FieldError(field, f"is required for {body.kind} channels: {kind.get}")
+        for field in kind.needs
+        if not given[field] and not (is_kept and field in ("url", "key"))
+    ]
+    if body.url and (message := wrong_url(body.url)):
+        wrong.append(FieldError("url", message))
+    elif body.url and body.kind == "ntfy" and not urlsplit(body.url).path.strip("/"):
+        wrong.append(FieldError("url", "must end with a topic, such as https://ntfy.sh/backups"))
+    elif body.key and body.kind == "alertmanager" and "@" in urlsplit(body.url).netloc:
+        message = "cannot be combined with a username and password in the URL; remove one of them"
+        wrong.append(FieldError("key", message))
+    if not body.key.isascii() or not body.key.isprintable() or " " in body.key:
+        wrong.append(
+            FieldError(
+                "key",
+                "must be printable ASCII without spaces; copy the key exactly as the service shows it",
+            )
+        )
+    wrong += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
+    if body.body and (message := wrong_body(body.body)):
+        wrong.append(FieldError("body", message))
+    return wrong
+
+
+def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
+    urls = {"url": body.url, "heartbeat.url": body.heartbeat.url}
+    return [
+        FieldError(field, message)
+        for field, url in urls.items()
+        if url and (message := wrong_url(url))
+    ]
+
+
+def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
+    message = (
+        "a routing rule needs at least one channel, plus a tag or a job name prefix to select jobs"
+    )
+    return [
+        FieldError(f"routes[{number}]", message)
+        for number, route in enumerate(body.routes or ())
+        if not (route.tag or route.prefix) or not route.channels
+    ]
+
+
+def _report_errors(report: ReportPlan | None) -> Iterator[FieldError]:
+    if report is None or not report.channels:
+        return
+    try:
+        zone_info(report.timezone)
+    except ScheduleError:
+        yield FieldError("report.timezone", "must be a time zone name such as Europe/Berlin")

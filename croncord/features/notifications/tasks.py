@@ -1,0 +1,46 @@
+"""The parts of this package as a node runs them."""
+
+from collections.abc import Callable, Coroutine, Iterator
+from typing import Any
+
+from croncord.clock import Clock
+from croncord.config.settings import Settings
+from croncord.domain.notifications.model import Channel, Delivery
+from croncord.features.notifications.alerts.anomalies import UnusualRuns
+from croncord.features.notifications.alerts.quorum import QuorumAlarm
+from croncord.features.notifications.channels.alertmanager import Alertmanagers
+from croncord.features.notifications.channels.dispatch import Senders
+from croncord.features.notifications.channels.webhook import Receipt
+from croncord.features.notifications.cluster_heartbeat import Heartbeat
+from croncord.features.notifications.notifier import Notifier
+from croncord.features.notifications.weekly_report import WeeklyReport
+from croncord.protocol.ports import Ledger, Vault
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState
+
+
+def notify_parts(
+    settings: Settings, replica: Replica, clock: Clock, vault: Vault, ledger: Ledger
+) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
+    """Yield what is to run in the background, by name."""
+    name = settings.name
+    sinks = Senders(
+        node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
+    )
+    alertmanagers = Alertmanagers(replica=replica, clock=clock, address_of=sinks.address_of)
+
+    async def send(
+        state: ClusterState, channel: Channel, delivery: Delivery, on_sent: Callable[[], None]
+    ) -> Receipt:
+        if channel.kind == "alertmanager":
+            return await alertmanagers.send(state, channel, delivery)
+        return await sinks.send(state, channel, delivery, on_sent)
+
+    yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run()
+    yield "alertmanager", alertmanagers.run()
+    yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run()
+    report = WeeklyReport(name=name, replica=replica, clock=clock, ledger=ledger)
+    yield "weekly-report", report.run()
+    unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
+    yield "unusual-runs", unusual.run()
+    yield "quorum-alarm", QuorumAlarm(name=name, replica=replica, clock=clock, send=send).run()

@@ -1,0 +1,1 @@
+"""Log search across runs."""

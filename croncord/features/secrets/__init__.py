@@ -1,0 +1,1 @@
+"""Encrypted secrets for jobs."""

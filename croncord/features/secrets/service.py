@@ -1,0 +1,165 @@
+"""Secrets: set, listed by name, given to runs, never shown."""
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Annotated, Any
+
+import msgspec
+
+from croncord.clock.pacing import paced
+from croncord.domain.auth.credentials import Secret, Tags
+from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import environment_errors
+from croncord.domain.model import Value
+from croncord.errors import FieldError, Invalid, NotReady
+from croncord.features.secrets.key_rotation import ResealReport, keep_worker_keys_current, reseal
+from croncord.protocol.ports import Vault
+from croncord.service.caller import Caller
+from croncord.service.job_references import job_names_by
+from croncord.service.lookup import may_use_secret
+from croncord.service.state_client import StateClient
+from croncord.service.views import Json, Rows, Time, View
+from croncord.state.access_commands import DeleteSecret, PutSecret
+
+CHARACTERS_MIN = 4
+"""Shorter ones cannot be masked in output: they would be found everywhere."""
+CHARACTERS_MAX = 32_768
+
+
+class SecretBody(Value, frozen=True, kw_only=True):
+    """Request to set a secret.
+
+    `tags` restricts the secret to jobs with one of those tags, and `all_jobs` removes that
+    restriction. If you omit both, an existing secret keeps its tags, and a new secret is available
+    to all jobs.
+    """
+
+    value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
+    tags: Tags = ()
+    """Only for jobs with one of these. None: as it was before; a new secret is for all jobs."""
+    all_jobs: bool = False
+    """Ends the limit to tags."""
+
+
+class SecretView(View, frozen=True, kw_only=True):
+    """A secret's metadata. The API never returns the value."""
+
+    name: str
+    tags: list[str]
+    """Those whose jobs the caller sees."""
+    jobs: list[str]
+    """Names of the jobs that are given it."""
+    is_readable: bool
+    """Whether this node has the key it was sealed with; if not, it has to be set again."""
+    updated_at: Time
+    updated_by: str
+
+
+class SecretService:
+    """What people do with secrets."""
+
+    def __init__(self, state_client: StateClient, vault: Vault | None) -> None:
+        self._state_client = state_client
+        self._vault = vault
+
+    async def list(self, caller: Caller) -> Rows:
+        """Return the secrets by name, without their values: those that the caller's jobs may use."""
+        caller.require_some_job("edit")
+        agreed = await self._state_client.read()
+        usable = [it for _, it in sorted(agreed.secrets.items()) if may_use_secret(caller, it)]
+        return await self._views(caller, *usable)
+
+    async def put(self, caller: Caller, name: str, fields: Json) -> Json:
+        """Set a secret, or replace its value. Runs that are under way keep the old one.
+
+        Who may have it changes only when that is said.
+        """
+        caller.require("admin")
+        if self._vault is None:
+            raise NotReady("this node has no encryption key, so it cannot store secrets")
+        body = read_fields(SecretBody, fields)
+        errors = _name_errors(name) + _value_errors(body.value)
+        if body.all_jobs and body.tags:
+            errors.append(FieldError("all_jobs", "cannot be combined with `tags`"))
+        if errors:
+            raise Invalid(errors)
+        await self._state_client.read()
+        vault, sealed = self._vault, self._vault.seal(name, body.value)
+
+        def command(at: datetime) -> PutSecret:
+            old = self._state_client.state.secrets.get(name)
+            kept = old.tags if old is not None and not body.all_jobs else ()
+            secret = Secret(
+                name=name,
+                sealed=sealed,
+                key_id=vault.key_id,
+                tags=body.tags or kept,
+                updated_at=at,
+                updated_by=caller.name,
+            )
+            return PutSecret(at=at, by=caller.name, secret=secret)
+
+        secret: Secret = await self._state_client.propose(command)
+        return (await self._views(caller, secret))[0]
+
+    async def delete(self, caller: Caller, name: str, *, force: bool = False) -> None:
+        """Delete a secret. Raises NotFound; Conflict while a job names it, unless forced."""
+        caller.require("admin")
+        await self._state_client.propose(
+            lambda at: DeleteSecret(at=at, by=caller.name, name=name, force=force)
+        )
+
+    async def reseal(self, caller: Caller) -> ResealReport:
+        """Seal everything with the cluster secret that this node uses now. Raises NotReady."""
+        return await reseal(self._state_client, self._vault, caller)
+
+    async def keep_worker_keys_current(self) -> None:
+        """Re-encrypt worker keys whenever the cluster secret has changed; cancel to stop."""
+        assert self._vault is not None, "every daemon has a vault"
+        await keep_worker_keys_current(self._state_client, self._vault)
+
+    async def _views(self, caller: Caller, *secrets: Secret) -> Rows:
+        if not secrets:
+            return []
+        jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.secrets)
+        return [self._json(caller, it, jobs.get(it.name, ())) async for it in paced(secrets)]
+
+    def _json(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> Json:
+        view = SecretView(
+            name=secret.name,
+            tags=[tag for tag in secret.tags if caller.may_job("read", [tag])],
+            jobs=[*jobs],
+            is_readable=self._vault is not None and self._vault.opens(secret.key_id),
+            updated_at=iso_utc(secret.updated_at),
+            updated_by=secret.updated_by,
+        )
+        fields: Json = write_fields(view)
+        return fields
+
+
+def _name_errors(name: str) -> list[FieldError]:
+    try:
+        msgspec.convert({"name": name}, _Named)
+    except msgspec.ValidationError:
+        message = (
+            "must be a valid environment variable name: at most 128 letters, digits and "
+            "underscores, not starting with a digit"
+        )
+        return [FieldError("name", message)]
+    return [FieldError("name", error.message) for error in environment_errors({name: ""})]
+
+
+class _Named(msgspec.Struct):
+    name: Annotated[str, msgspec.Meta(max_length=128, pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")]
+
+
+def _value_errors(value: str) -> list[FieldError]:
+    if len(value.strip()) < CHARACTERS_MIN:
+        message = (
+            f"must be at least {CHARACTERS_MIN} characters long; shorter values cannot be masked "
+            "in logs"
+        )
+        return [FieldError("value", message)]
+    wrong: list[Any] = list(environment_errors({"value": value}))
+    return [FieldError("value", error.message) for error in wrong]

@@ -1,0 +1,162 @@
+"""An OpenID Connect provider: authorization code flow with PKCE, found by its own description."""
+
+import base64
+import hashlib
+from typing import Any, Final
+from urllib.parse import quote_plus, urlsplit
+
+import msgspec
+from yarl import URL
+
+from croncord.clock import Clock
+from croncord.config.settings import Settings, read_secret
+from croncord.domain.auth.identity_provider import AuthRequest, Person, ProviderFailed
+from croncord.features.sso.claims import is_complete, person_from
+from croncord.features.sso.entra import all_groups, has_too_many_groups
+from croncord.features.sso.id_token import Key, read_id_token, read_signed
+from croncord.features.sso.requests import ask, require_private
+
+DESCRIPTION_SECONDS: Final = 300.0
+"""So long it is not asked for again: strangers who ask to sign in are no burden to the provider."""
+
+
+class _Description(msgspec.Struct):
+    """What a provider says about itself (OpenID Connect Discovery, 3)."""
+
+    issuer: str
+    authorization_endpoint: str
+    token_endpoint: str
+    jwks_uri: str
+    userinfo_endpoint: str = ""
+    token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
+    msgraph_host: str = ""
+    """Where Microsoft Entra ID has Microsoft Graph; each national cloud has its own."""
+
+    @property
+    def graph(self) -> str:
+        """The address of Microsoft Graph, empty where there is none."""
+        scheme = urlsplit(self.token_endpoint).scheme
+        return f"{scheme}://{self.msgraph_host}" if self.msgraph_host else ""
+
+
+class _KeySet(msgspec.Struct):
+    keys: list[Key] = []
+    """Authentik shows none while no signing key is chosen."""
+
+
+class _Tokens(msgspec.Struct):
+    id_token: str
+    access_token: str = ""
+
+
+class OidcProvider:
+    """Signs people in for `croncord.domain.auth.identity_provider.IdentityProvider`."""
+
+    def __init__(self, settings: Settings, clock: Clock) -> None:
+        """Take the settings `oidc_…`. Raises ConfigError when the client's secret cannot be read."""
+        self._settings = settings
+        self._clock = clock
+        path = settings.oidc_client_secret_file
+        self._secret = read_secret(path, "oidc_client_secret_file").decode() if path else ""
+        self._described: tuple[float, _Description] | None = None
+
+    @property
+    def name(self) -> str:
+        """What people call it."""
+        return self._settings.oidc_name or urlsplit(self._settings.oidc_issuer).hostname or ""
+
+    async def address(self, auth_request: AuthRequest) -> str:
+        """Return where to send the browser. Raises ProviderFailed."""
+        described = await self._describe()
+        digest = hashlib.sha256(auth_request.verifier.encode()).digest()
+        return str(
+            URL(described.authorization_endpoint).update_query(
+                response_type="code",
+                client_id=self._settings.oidc_client_id,
+                redirect_uri=auth_request.return_to,
+                scope=" ".join(self._settings.oidc_scope),
+                state=auth_request.state,
+                nonce=auth_request.nonce,
+                code_challenge=base64.urlsafe_b64encode(digest).decode().rstrip("="),
+                code_challenge_method="S256",
+            )
+        )
+
+    async def person(self, auth_request: AuthRequest, code: str) -> Person:
+        """Return whom the code stands for. Raises ProviderFailed, Unauthenticated, Forbidden."""
+        described = await self._describe()
+        tokens = await self._exchange(described, auth_request, code)
+        # Asked for each time, so that keys which the provider takes away count no more.
+        keys = (await ask(described.jwks_uri)).read(_KeySet).keys
+        claims = read_id_token(
+            tokens.id_token,
+            keys,
+            issuer=self._settings.oidc_issuer,
+            client_id=self._settings.oidc_client_id,
+            nonce=auth_request.nonce,
+        )
+        groups_claim = self._settings.oidc_groups_claim
+        if self._settings.oidc_group and has_too_many_groups(claims, groups_claim):
+            claims[groups_claim] = await all_groups(described.graph, tokens.access_token)
+        if described.userinfo_endpoint and not is_complete(claims, self._settings):
+            claims = await self._more(described, tokens, claims, keys)
+        return person_from(claims, self._settings)
+
+    async def _describe(self) -> _Description:
+        now = self._clock.monotonic()
+        if self._described is not None and now < self._described[0]:
+            return self._described[1]
+        issuer = self._settings.oidc_issuer
+        url = f"{issuer.rstrip('/')}/.well-known/openid-configuration"
+        described = (await ask(url)).read(_Description)
+        if described.issuer != issuer:
+            raise ProviderFailed(
+                f"the identity provider reports its issuer as {described.issuer[:200]!r}, but oidc_issuer is "
+                f"{issuer!r}"
+            )
+        require_private(described.authorization_endpoint)
+        self._described = (now + DESCRIPTION_SECONDS, described)
+        return described
+
+    async def _exchange(
+        self, described: _Description, auth_request: AuthRequest, code: str
+    ) -> _Tokens:
+        form = {
+            "grant_type": "authorization_code",
+            "code": code,
+            "redirect_uri": auth_request.return_to,
+            "code_verifier": auth_request.verifier,
+        }
+        client_id, headers = self._settings.oidc_client_id, {}
+        ways = described.token_endpoint_auth_methods_supported
+        if not self._secret:
+            form["client_id"] = client_id
+        elif "client_secret_post" in ways and "client_secret_basic" not in ways:
+            form |= {"client_id": client_id, "client_secret": self._secret}
+        else:
+            # RFC 6749, 2.3.1: both are form-encoded before they are put together.
+            pair = f"{quote_plus(client_id)}:{quote_plus(self._secret)}"
+            headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
+        return (await ask(described.token_endpoint, form=form, headers=headers)).read(_Tokens)
+
+    async def _more(
+        self,
+        described: _Description,
+        tokens: _Tokens,
+        claims: dict[str, Any],
+        keys: list[Key],
+    ) -> dict[str, Any]:
+        """Add what is told beside the token; nothing of it when it is about somebody else."""
+        bearer = {"Authorization": f"Bearer {tokens.access_token}"}
+        answer = await ask(described.userinfo_endpoint, headers=bearer)
+        if answer.media == "application/jwt":  # OpenID Connect Core, 5.3.2: some sign it
+            settings = self._settings
+            told = read_signed(
+                answer.body.decode(errors="replace"),
+                keys,
+                issuer=settings.oidc_issuer,
+                client_id=settings.oidc_client_id,
+            )
+        else:
+            told = answer.read(dict[str, Any])
+        return told | claims if told.get("sub") == claims["sub"] else claims

@@ -1,0 +1,76 @@
+"""Signing in with the company's identity provider: a link there, and the way back."""
+
+from typing import Final
+
+from aiohttp import web
+
+from croncord.errors import CronCordError
+from croncord.features.sso.service import ERRAND_SECONDS
+from croncord.web import auth
+from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.sign_in import show_sign_in
+from croncord.web.query import local_path
+from croncord.web.visit import visit_of
+
+CALLBACK: Final = "/login/oidc/callback"
+
+
+class ProviderDoor:
+    """`/login/oidc` and where the provider sends the browser back to."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+        self._sign_in = frame.services.provider_sign_in
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes of these pages."""
+        return [web.get("/login/oidc", self.leave), web.get(CALLBACK, self.come_back)]
+
+    async def leave(self, request: web.Request) -> web.Response:
+        """Send the browser to the provider."""
+        next_path = local_path(request.query.get("next", ""))
+        try:
+            url, cookie = await self._sign_in.begin(_return_to(request), next_path)
+        except CronCordError as error:
+            return await show_sign_in(self._frame, request, error=error)
+        response = see_other(url)
+        response.set_cookie(
+            _cookie_name(request),
+            cookie,
+            max_age=ERRAND_SECONDS,
+            path="/",
+            httponly=True,
+            samesite="Lax",  # it must come along when the provider sends the browser back
+            secure=visit_of(request).is_https,
+        )
+        return response
+
+    async def come_back(self, request: web.Request) -> web.Response:
+        """Begin a session, or say why not; the request is over either way."""
+        cookie = request.cookies.get(_cookie_name(request), "")
+        next_path = self._sign_in.next_path(cookie)
+        try:
+            _, session = await self._sign_in.end(
+                cookie, request.query, _return_to(request), auth.address_of(request)
+            )
+        except CronCordError as error:
+            response = await show_sign_in(
+                self._frame, request, error=error, typed={"next": next_path}
+            )
+        else:
+            # A redirect would be part of the way from the provider, on which browsers hold back the
+            # session's cookie. A page of ours that goes on by itself is not.
+            context = {"next": next_path, "title": "You are signed in"}
+            response = await self._frame.page(request, "go_on.html", context)
+            auth.begin_session(request, response, session)
+        response.del_cookie(_cookie_name(request), path="/", secure=visit_of(request).is_https)
+        return response
+
+
+def _return_to(request: web.Request) -> str:
+    """Return the address under which this browser sees this node: that is where its cookies are."""
+    return f"{visit_of(request).url}{CALLBACK}"
+
+
+def _cookie_name(request: web.Request) -> str:
+    return f"{auth.cookie_name(request)}_errand"

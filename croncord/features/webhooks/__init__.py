@@ -1,0 +1,1 @@
+"""Webhooks that trigger jobs, including GitHub and GitLab events."""

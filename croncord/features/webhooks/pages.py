@@ -1,0 +1,90 @@
+"""The page that creates, lists and revokes a job's webhooks and ping URLs."""
+
+from aiohttp import web
+
+from croncord.errors import Conflict, CronCordError, Invalid
+from croncord.features.webhooks.repository_events import FORGE_NAMES
+from croncord.service.views import Json
+from croncord.web import auth
+from croncord.web.forms import form_of
+from croncord.web.pages.frame import Frame, see_other
+from croncord.web.query import job_path
+from croncord.web.visit import site_of
+
+_FIELDS = ("name", "purpose", "events", "branches", "respect_pauses")
+
+
+class JobAddressesPage:
+    """`/jobs/{job}/addresses` and what can be done there."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+        self._addresses = frame.services.addresses
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes of this page."""
+        page = "/jobs/{job}/addresses"
+        return [
+            web.get(page, self.show),
+            web.post(page, self.create),
+            web.post(f"{page}/{{address}}/withdraw", self.withdraw),
+        ]
+
+    async def show(self, request: web.Request) -> web.Response:
+        """List them."""
+        return await self._page(request)
+
+    async def create(self, request: web.Request) -> web.Response:
+        """Make one and show it, this once."""
+        caller, ref = auth.caller(request), request.match_info["job"]
+        post = await form_of(request)
+        typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
+        try:
+            made = await self._addresses.create(caller, ref, _request(typed), site_of(request))
+        except (Invalid, Conflict) as error:
+            return await self._page(request, typed, error)
+        return await self._page(request, made=made)
+
+    async def withdraw(self, request: web.Request) -> web.Response:
+        """Make one worthless."""
+        caller, ref = auth.caller(request), request.match_info["job"]
+        job = await self._frame.services.jobs.get(caller, ref)
+        await self._addresses.withdraw(caller, ref, request.match_info["address"])
+        page = f"{job_path(job['name'], job['id'])}/addresses"
+        return see_other(page, "URL revoked. It no longer works.")
+
+    async def _page(
+        self,
+        request: web.Request,
+        typed: dict[str, str] | None = None,
+        error: CronCordError | None = None,
+        *,
+        made: Json | None = None,
+    ) -> web.Response:
+        caller, ref = auth.caller(request), request.match_info["job"]
+        errors: dict[str, list[str]] = {}
+        for each in error.errors if isinstance(error, Invalid) else ():
+            errors.setdefault(each.field, []).append(each.message)
+        can_respect_pauses = self._frame.services.replica.state.level >= 4
+        context = {
+            "job": await self._frame.services.jobs.get(caller, ref),
+            "addresses": await self._addresses.list(caller, ref),
+            "typed": typed or {"respect_pauses": "true" if can_respect_pauses else ""},
+            "error": error,
+            "errors": errors,
+            "made": made,
+        }
+        status = error.status if error else 200
+        return await self._frame.page(request, "job_addresses.html", context, status=status)
+
+
+def _request(typed: dict[str, str]) -> Json:
+    """Return the API's fields for the form, whose field `purpose` also selects the sender."""
+    kind = typed["purpose"] or "start"
+    return {
+        "name": typed["name"],
+        "sender" if kind in FORGE_NAMES else "purpose": kind,
+        "events": typed["events"].replace(",", " ").split(),
+        "branches": typed["branches"].replace(",", " ").split(),
+        "respect_pauses": bool(typed["respect_pauses"]) and kind != "report",
+    }

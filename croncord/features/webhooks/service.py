@@ -1,0 +1,391 @@
+"""Webhooks and ping URLs: secret URLs of a job, for programs that have no API token.
+
+A webhook starts the job and reports the results of those runs, and allows nothing else. A ping URL receives
+reports from an external job. Both act with their creator's permissions, so they stop working when the creator
+can no longer run the job.
+"""
+
+import hmac
+import logging
+import secrets
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Any, Final, Literal, NamedTuple
+
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import AddressPurpose, JobAddress
+from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
+from croncord.domain.model import Job, Name, Parameter, Value
+from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
+from croncord.errors import FieldError, Forbidden, Invalid, NotFound
+from croncord.features.webhooks.rate_limits import AddressLimits
+from croncord.features.webhooks.repository_events import (
+    EVENT_VARIABLES,
+    PAYLOAD_PARAMETER,
+    RepositoryEvent,
+)
+from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
+from croncord.service.access import AccessService
+from croncord.service.approval_guards import may_report, require_ping_url
+from croncord.service.caller import Caller
+from croncord.service.flows import FlowService
+from croncord.service.given_files import Files, GivenFile
+from croncord.service.idempotency import handling_repetition
+from croncord.service.jobs import JobService
+from croncord.service.lookup import find_job
+from croncord.service.people import sha256
+from croncord.service.runs import RunService
+from croncord.service.sessions import derive
+from croncord.service.state_client import StateClient, caller_check
+from croncord.service.throttle import Throttle, guess_from
+from croncord.service.views import Json, Rows, Time, View
+from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
+
+_PURPOSE: Final = "the end of a run"
+_PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(
+    {"start": "/api/v1/start", "report": "/api/v1/ping"}
+)
+_KEY_CHARACTERS_MAX: Final = 128
+Sender = Literal["generic", Forge]
+_log = logging.getLogger(__name__)
+
+
+class NewJobAddress(Value, frozen=True, kw_only=True):
+    """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job.
+
+    A webhook whose `sender` is `github` or `gitlab` accepts that service's repository events. `events`
+    (default: `push`) and `branches` are glob patterns that select the events that start the job. With
+    `respect_pauses`, pauses, calendars and the job's start and end dates stop the webhook.
+    """
+
+    name: Name
+    """What it is for: `gitlab`."""
+    purpose: AddressPurpose = "start"
+    sender: Sender = "generic"
+    events: Globs = ()
+    branches: Globs = ()
+    respect_pauses: bool = False
+
+
+class JobAddressView(View, frozen=True, kw_only=True):
+    """A webhook or ping URL of a job. The secret key is not included."""
+
+    id: str
+    name: str
+    created_at: Time
+    created_by: str
+    purpose: AddressPurpose
+    sender: Sender
+    events: list[str]
+    branches: list[str]
+    respect_pauses: bool
+    used_at: Time | None
+    begun_at: Time | None
+    """When a run elsewhere began whose end was not reported yet."""
+    throttled_at: Time | None
+    """When the rate limit last rejected a request; updated at most once an hour."""
+    problem: str
+    """Why it does nothing now; empty while it does."""
+
+
+class Started(NamedTuple):
+    """A run that was started through an address."""
+
+    run_id: str
+    proof: str
+    """Lets who has it ask how the run does."""
+
+
+class Webhook(NamedTuple):
+    """A webhook whose URL a request has presented."""
+
+    job_id: str
+    address: JobAddress
+    parameters: tuple[Parameter, ...]
+    """The job's parameters."""
+    secret: str
+    """The secret shared with GitHub or GitLab; empty for a generic webhook."""
+
+
+class JobAddressService:
+    """Keeps secret addresses of jobs, and starts jobs through them."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        access: AccessService,
+        jobs: JobService,
+        runs: RunService,
+        flows: FlowService,
+        *,
+        policy: SecurityPolicy,
+    ) -> None:
+        self._state_client = state_client
+        self._access = access
+        self._jobs = jobs
+        self._runs = runs
+        self._flows = flows
+        self._throttle = Throttle(state_client.clock)
+        self._limits = AddressLimits(state_client, policy)
+
+    # For who may run the job
+
+    async def list(self, caller: Caller, ref: str) -> Rows:
+        """Return the addresses of a job, without their keys, oldest first."""
+        agreed = await self._state_client.read()
+        job = find_job(agreed, caller, ref, "run")
+        return [self._view(job, address) for address in agreed.addresses.get(job.id, ())]
+
+    async def create(self, caller: Caller, ref: str, fields: Json, site: str) -> Json:
+        """Make an address; its `url` and `secret` are in this answer and nowhere else.
+
+        `site` is where our paths begin.
+        """
+        job = find_job(await self._state_client.read(), caller, ref, "run")
+        wanted = read_fields(NewJobAddress, fields)
+        if wanted.purpose == "report":
+            require_ping_url(caller, job)
+        name = wanted.name
+        if errors := [*name_errors(name), *look_alike_errors(name), *_option_errors(wanted)]:
+            raise Invalid(errors)
+        key, address_id = secrets.token_urlsafe(24), secrets.token_hex(6)
+        hook = None
+        if wanted.sender != "generic":
+            hook = RepositoryHook(
+                sender=wanted.sender,
+                salt=secrets.token_urlsafe(24),
+                events=wanted.events or ("push",),
+                branches=wanted.branches,
+            )
+        made: JobAddress = await self._state_client.propose(
+            lambda at: PutJobAddress(
+                at=at,
+                by=caller.name,
+                job_id=job.id,
+                made=JobAddress(
+                    id=address_id,
+                    name=name,
+                    sha256=sha256(key),
+                    created_at=at,
+                    created_by=caller.name,
+                    purpose=wanted.purpose,
+                    respect_pauses=wanted.respect_pauses,
+                    repository=hook,
+                ),
+            ),
+            draws_secret=True,
+        )
+        url = f"{site}{_PATHS[wanted.purpose]}/{job.id}/{key}"
+        return self._view(job, made) | {"url": url, "secret": _shared_secret(made, key)}
+
+    async def withdraw(self, caller: Caller, ref: str, address_id: str) -> None:
+        """Make an address worthless. Raises NotFound."""
+        job = find_job(await self._state_client.read(), caller, ref, "run")
+        await self._state_client.propose(
+            lambda at: WithdrawJobAddress(
+                at=at, by=caller.name, job_id=job.id, address_id=address_id
+            )
+        )
+
+    def works(self, job: Job, address: JobAddress) -> bool:
+        """Whether the URL's creator still has the permissions that the URL needs."""
+        return not self._view(job, address)["problem"]
+
+    def _view(self, job: Job, address: JobAddress) -> Json:
+        maker = self._access.maker(address.created_by, address.created_at)
+        hook = address.repository
+        view = JobAddressView.of(
+            address,
+            problem=_problem(job, address, maker),
+            sender=hook.sender if hook else "generic",
+            events=list(hook.events) if hook else [],
+            branches=list(hook.branches) if hook else [],
+        )
+        fields: Json = write_fields(view)
+        return fields
+
+    # For who has an address
+
+    async def webhook(self, job_id: str, key: str, remote: str) -> Webhook:
+        """Return the webhook of a URL. Call this before reading a body that may be large.
+
+        Raises NotFound for a wrong key, Throttled after many, and Forbidden if the webhook's creator
+        can no longer run the job.
+        """
+        address = await self.find(job_id, key, remote, "start")
+        self.confirm(job_id, address)
+        parameters = self._state_client.state.jobs[job_id].spec.parameters
+        return Webhook(job_id, address, parameters, _shared_secret(address, key))
+
+    async def start(
+        self,
+        webhook: Webhook,
+        remote: str,
+        *,
+        environment: dict[str, str],
+        parameters: Mapping[str, Any],
+        files: Files,
+        idempotency_key: str,
+    ) -> Started:
+        """Start the webhook's job. A repeated request with its idempotency key returns the first run."""
+        job_id, address = webhook.job_id, webhook.address
+        caller = self.caller_of(job_id, address, remote)
+        if address.repository is None:
+            _reject_event_variables(self._state_client.state.jobs[job_id], environment)
+        token = caller_check.set(lambda: self.confirm(job_id, address))
+        try:
+            run = await self._jobs.run(
+                caller,
+                job_id,
+                environment=environment,
+                parameters=parameters,
+                files=files,
+                idempotency_key=idempotency_key and _scoped_key(address, idempotency_key),
+                address_id=address.id,
+            )
+        finally:
+            caller_check.reset(token)
+        return Started(run["id"], _proof(address, run["id"]))
+
+    async def start_for_event(
+        self,
+        webhook: Webhook,
+        remote: str,
+        event: RepositoryEvent,
+        payload: GivenFile,
+        idempotency_key: str,
+    ) -> Started:
+        """Start the webhook's job for an authenticated GitHub or GitLab event."""
+        await self._limits.admit(webhook.job_id, webhook.address)
+        wants_payload = any(it.name == PAYLOAD_PARAMETER for it in webhook.parameters)
+        with handling_repetition():
+            return await self.start(
+                webhook,
+                remote,
+                environment=event.variables(),
+                parameters={},
+                files={PAYLOAD_PARAMETER: payload} if wants_payload else {},
+                idempotency_key=idempotency_key,
+            )
+
+    async def outcome(
+        self, job_id: str, started: Started, remote: str, site: str, *, workflow: bool
+    ) -> RunOutcome:
+        """Return the result of a webhook request on all nodes, or that of its whole `workflow`.
+
+        `site` is the base URL for links. Raises as `webhook` does.
+        """
+        run_id, proof = started
+        guess = guess_from(remote, run_id)
+        self._throttle.check(guess.key)
+        agreed = await self._state_client.read()
+        for address in agreed.addresses.get(job_id, ()):
+            if hmac.compare_digest(
+                _proof(address, run_id).encode(), proof.encode(errors="replace")
+            ):
+                self._throttle.succeeded(guess.key)
+                caller = self.caller_of(job_id, address, remote)
+                self._runs.row(agreed, caller, run_id)  # NotFound after retention has deleted it
+                links = Links(
+                    again=f"{site}/api/v1/started/{job_id}/{run_id}/{proof}",
+                    page=f"{site}/runs/{run_id}",
+                )
+                group = self._flows.group(run_id)
+                steps = self._flows.workflow(run_id) if workflow else None
+                return webhook_result(agreed, caller, run_id, links, group=group, workflow=steps)
+        self._throttle.attempt(*guess)
+        raise self._refused(job_id, remote)
+
+    async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
+        """Return the address with that key, and count the request. Raises NotFound, Throttled.
+
+        A GitHub or GitLab delivery counts only after it was authenticated and passed the filters.
+        """
+        guess = guess_from(remote, job_id)
+        self._throttle.check(guess.key)
+        agreed, digest = await self._state_client.read(), sha256(key)
+        for address in agreed.addresses.get(job_id, ()):
+            if address.purpose == purpose and hmac.compare_digest(address.sha256, digest):
+                self._throttle.succeeded(guess.key)
+                if address.repository is None:
+                    await self._limits.admit(job_id, address)
+                return address
+        self._throttle.attempt(*guess)
+        raise self._refused(job_id, remote)
+
+    def _refused(self, job_id: str, remote: str) -> NotFound:
+        # In a mistyped URL, the key can be in the place of the job ID.
+        job = job_id if job_id in self._state_client.state.jobs else "unknown job"
+        _log.warning("address refused: %r from %s", job, remote, extra={"address": remote})
+        return NotFound(
+            "unknown webhook or ping URL", hint="The URL may have been revoked. Ask for a new URL."
+        )
+
+    def confirm(self, job_id: str, address: JobAddress) -> None:
+        """Raise when the address starts nothing any more."""
+        self.caller_of(job_id, address, "")
+
+    def caller_of(self, job_id: str, address: JobAddress, remote: str) -> Caller:
+        """Return as whom the address starts its job. Raises Forbidden, NotFound."""
+        job = self._state_client.state.jobs.get(job_id)
+        maker = self._access.maker(address.created_by, address.created_at)
+        if (problem := _problem(job, address, maker)) or maker is None:
+            raise Forbidden(problem, hint="Ask a user with that permission to create a new URL.")
+        name = f"address:{address.name}"
+        return replace(maker, name=name, address=remote, scopes=("run",), session=None)
+
+
+def _option_errors(wanted: NewJobAddress) -> Iterator[FieldError]:
+    if wanted.purpose == "report":
+        if wanted.sender != "generic":
+            yield FieldError("sender", "applies only to webhooks, not to ping URLs")
+        if wanted.respect_pauses:
+            yield FieldError("respect_pauses", "applies only to webhooks, not to ping URLs")
+    for field, globs in (("events", wanted.events), ("branches", wanted.branches)):
+        if globs and wanted.sender == "generic":
+            yield FieldError(field, "can be filtered only if the sender is GitHub or GitLab")
+        elif bad := next((it for it in globs if " " in it or it.startswith("!")), None):
+            message = f"{bad!r} is not valid: a pattern cannot contain spaces or begin with `!`"
+            yield FieldError(field, message)
+
+
+def _shared_secret(address: JobAddress, key: str) -> str:
+    """Derive the secret from the stored salt and the URL's key, of which only a digest is stored.
+
+    Neither a leaked URL nor a leaked backup reveals it, and a new cluster secret does not affect it.
+    """
+    hook = address.repository
+    return derive(hook.salt.encode(), "webhook secret", key) if hook else ""
+
+
+def _reject_event_variables(job: Job, environment: Mapping[str, str]) -> None:
+    """Keep the holder of a generic webhook from imitating an authenticated repository event."""
+    defined = {*job.spec.environment, *(parameter.name for parameter in job.spec.parameters)}
+    if names := sorted(EVENT_VARIABLES & environment.keys() - defined):
+        raise Forbidden(
+            f"cannot set {', '.join(names)}: the job does not define these variables",
+            hint="Add the variables to the job's `environment`, with default values.",
+        )
+
+
+def _scoped_key(address: JobAddress, key: str) -> str:
+    """Return a key that is unique to the webhook and valid exactly if the caller's key is."""
+    scoped = f"{address.id}:{key}"
+    fits_alone = len(key) <= _KEY_CHARACTERS_MAX < len(scoped) and key.isprintable()
+    return f"{address.id}#{sha256(key)}" if fits_alone else scoped
+
+
+def _problem(job: Job | None, address: JobAddress, creator: Caller | None) -> str:
+    """Say why a URL does not work; empty if it does."""
+    created = f"this URL was created by {address.created_by}"
+    if job is None or creator is None or not creator.may_job("run", job.spec.tags):
+        return f"{created}, who is no longer allowed to run the job"
+    if address.purpose == "report" and not may_report(creator, job):
+        return f"{created}, who is not allowed to edit the job, and the job requires approval"
+    return ""
+
+
+def _proof(address: JobAddress, run_id: str) -> str:
+    return derive(address.sha256.encode(), _PURPOSE, run_id)

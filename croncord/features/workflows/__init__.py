@@ -1,0 +1,1 @@
+"""Workflow (DAG) runs in the API, the web UI and the CLI."""

@@ -1,0 +1,99 @@
+"""What a text is that somebody hands over, and the jobs of one in TOML, JSON or YAML."""
+
+import json
+import re
+import tomllib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, Literal
+
+from croncord.errors import ConfigError
+from croncord.jobfiles.yaml_reader import parse_yaml
+from croncord.text.parsing import exact_number
+
+TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "toml", "json"]
+
+_YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+)*+(?:jobs:\s*\n|-?\s*+name:\s)")
+_TOML: Final = re.compile(r"^[^\S\n]*+(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
+_CRONICLE: Final = re.compile(r"^global/schedule", re.MULTILINE)
+_TIMES: Final = r"(?:@[a-z]+|(?:[\d*][^\s=]*[ \t]+){3}[\w*][^\s=]*[ \t]+[\w*][^\s=]*)"
+_AS_ROOT: Final = re.compile(rf"^[ \t]*{_TIMES}[ \t]+root[ \t]+\S", re.MULTILINE)
+
+
+def kind_of(text: str) -> TextKind:
+    """Return what a text is. Raises ConfigError for YAML, which nodes do not read."""
+    if text.lstrip()[:1] in {"{", "["} and not _TOML.search(text):
+        return _kind_of_json(text)
+    if _CRONICLE.search(text):
+        return "cronicle"
+    if _TOML.search(text):
+        return "toml"
+    if _YAML.match(text):
+        raise ConfigError(
+            "YAML job files are supported only by the CLI",
+            hint="Run `croncord job apply -f FILE`, or convert the file to TOML or JSON.",
+        )
+    return "system-crontab" if _AS_ROOT.search(text) else "crontab"
+
+
+def _kind_of_json(text: str) -> TextKind:
+    try:
+        value = json.loads(text)
+    except (ValueError, RecursionError):
+        return "json"  # whoever reads it says what is wrong
+    rows = value.get("rows", [value]) if isinstance(value, dict) else value
+    first = next((row for row in rows if isinstance(row, dict)), {}) if type(rows) is list else {}
+    if "plugin" in first or "timing" in first:
+        return "cronicle"
+    return "dkron" if "executor" in first or "executor_config" in first else "json"
+
+
+def parse(text: str, kind: str) -> Any:
+    """Read TOML, JSON or YAML; raises ValueError saying where it is wrong."""
+    try:
+        if kind == "YAML":
+            return parse_yaml(text)
+        if kind == "TOML":
+            return tomllib.loads(text, parse_float=exact_number)
+        return json.loads(
+            text, object_pairs_hook=_once, parse_float=exact_number, parse_constant=_no_number
+        )
+    except RecursionError:
+        raise ValueError("the data is nested too deeply") from None
+    except OverflowError:
+        raise ValueError("an escape sequence refers to an invalid Unicode character") from None
+
+
+def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
+    """Return the jobs that a file describes, one or many. Raises ConfigError."""
+    is_one = isinstance(value, dict) and (
+        "name" in value or ("script" in value and "jobs" not in value)
+    )
+    jobs = [value] if is_one else value
+    if isinstance(jobs, dict) and "jobs" in jobs:
+        if others := [other for other in jobs if other != "jobs"]:
+            raise ConfigError(
+                f"{name}: unknown top-level key {others[0]!r} next to `jobs`",
+                hint="Remove the key, or move it into the job that it applies to.",
+            )
+        jobs = jobs["jobs"]
+    if not isinstance(jobs, list) or not all(isinstance(job, dict) for job in jobs):
+        raise ConfigError(
+            f"{name} defines no jobs",
+            hint="Add `[[jobs]]` tables or a list named `jobs`. Run `croncord job export` to see the format.",
+        )
+    return jobs
+
+
+def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Refuse a name that stands twice, as TOML and YAML do; the last one would win."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        twice = next(name for name, n in Counter(name for name, _ in pairs).items() if n > 1)
+        place = f" in {fields['name']!r}" if "name" in fields else ""
+        raise ValueError(f"duplicate key {twice!r}{place}")
+    return fields
+
+
+def _no_number(text: str) -> Any:
+    raise ValueError(f"{text} is not a valid JSON number")
