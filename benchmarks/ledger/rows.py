@@ -31,7 +31,7 @@ from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import RunFilter
-from croncord.service.why import nearest
+from croncord.service.jobs.why import nearest
 from croncord.state.state import ClusterState
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)

@@ -19,11 +19,11 @@ from decisions import state_of, tell
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.raft.solo import SoloReplica
-from croncord.service.caller import Caller
-from croncord.service.given_files import GivenFilesService
-from croncord.service.jobs import JobService
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs import RunService
+from croncord.service.runs.input_files import GivenFilesService
+from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 

@@ -32,7 +32,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.raft.installing import install
 from croncord.raft.snapshotfile import SnapshotMeta, read_snapshot, write_snapshot
-from croncord.service.sessions import seal, session_of
+from croncord.service.auth.sessions import seal, session_of
 from croncord.state.apply import apply
 from croncord.state.commands import PutJob
 from croncord.state.image import decode_image, encode_image

@@ -79,7 +79,7 @@ from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
-from croncord.service.workers import WorkerDesk
+from croncord.service.cluster.worker_sessions import WorkerDesk
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES

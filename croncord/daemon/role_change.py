@@ -18,8 +18,8 @@ from croncord.daemon.only_here import OnlyHere
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.host.vitals import VitalsProbe
-from croncord.service.membership import MembershipService
-from croncord.service.worker_keys import WorkerKeys
+from croncord.service.cluster.membership import MembershipService
+from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.state.port import Replica
 
 RETRY_SECONDS: Final = 2.0

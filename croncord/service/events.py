@@ -5,9 +5,9 @@ from typing import Any
 
 from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.runs.record import Run
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.views import job_state
+from croncord.service.schemas import job_state
 from croncord.state import commands
 from croncord.state.backfill_commands import Backfill
 from croncord.state.clock_commands import BeginLaterRuns

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from croncord.clock.pacing import checkpoint
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.events import Event, EventFeed, sees_event
 from croncord.service.lookup import is_own_trial
 from croncord.state.approval_rules import is_own_request

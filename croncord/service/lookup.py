@@ -17,7 +17,7 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, FieldError, NotFound
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.state.state import ClusterState
 
 _LIKE_AN_ID = re.compile(r"[0-9a-f]{16}")

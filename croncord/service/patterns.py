@@ -10,8 +10,8 @@ from croncord.domain.jobs.parameters import not_a_pattern
 from croncord.domain.jobs.validation import check_consistency, read_job_fields
 from croncord.domain.model import JobSpec, Parameter
 from croncord.errors import FieldError, NotReady
-from croncord.service.caller import Caller
-from croncord.service.slots import Slots
+from croncord.service.auth.rbac import Caller
+from croncord.service.concurrency_limit import Slots
 from croncord.text.regex_process import run_tasks
 
 PROCESSES_MAX: Final = 2

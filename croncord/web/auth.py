@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from aiohttp import web
 
 from croncord.errors import Forbidden, NotReady, Unauthenticated
-from croncord.service.caller import Caller
-from croncord.service.sessions import SESSION_SECONDS
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.sessions import SESSION_SECONDS
 from croncord.web.forms import form_of
 from croncord.web.parts import SERVICES
 from croncord.web.visit import visit_of

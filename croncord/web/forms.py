@@ -11,7 +11,7 @@ from aiohttp.http_exceptions import BadHttpMessage
 from multidict import MultiDict, MultiDictProxy
 
 from croncord.errors import Malformed, StoreError, TooLarge
-from croncord.service.given_files import BYTES_MAX, GivenFile, file_name
+from croncord.service.runs.input_files import BYTES_MAX, GivenFile, file_name
 from croncord.text.os_errors import os_error_text
 
 MULTIPART: Final = "multipart/form-data"

@@ -10,8 +10,8 @@ import msgspec
 from croncord.errors import NotFound, Unreachable
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.service import Caller, Services
-from croncord.service.runs import open_log
-from croncord.service.views import Json
+from croncord.service.runs.service import open_log
+from croncord.service.schemas import Json
 
 LOOK_AGAIN_SECONDS = 1.0
 """How often a follower looks when no event tells it to."""

@@ -34,8 +34,8 @@ from croncord.protocol.worker import (
     failure_of,
     length_of,
 )
-from croncord.service.worker_keys import InvalidKey
-from croncord.service.workers import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.service.cluster.worker_keys import InvalidKey
+from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer, WorkerDesk
 from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.web.auth import address_of
 from croncord.web.listen import lasting

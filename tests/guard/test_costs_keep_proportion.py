@@ -23,7 +23,7 @@ from stage import footprint
 from croncord.domain.model import JobSpec, Node, Target
 from croncord.logs.history.run_history import RunLedger
 from croncord.protocol.ports import RunFilter
-from croncord.service.job_order import follow
+from croncord.service.jobs.sorting import follow
 from croncord.service.paging import page_in_order
 from croncord.state.apply import apply
 from croncord.state.commands import PutJob, PutNode

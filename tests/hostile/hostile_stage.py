@@ -23,7 +23,7 @@ JSON = {"Content-Type": "application/json"}
 STEP = 1 << 20
 WITHOUT_TOKEN_USAGE = """
 from croncord.__main__ import main
-from croncord.service.token_usage import TokenUsage
+from croncord.service.auth.token_usage import TokenUsage
 TokenUsage.note = lambda *_: None
 raise SystemExit(main())
 """

@@ -7,8 +7,8 @@ from croncord.domain.notifications import alert_rules
 from croncord.domain.runs import outcome
 from croncord.domain.runs.lifecycle import Reason
 from croncord.scheduler import lock_queue, pending_runs, ticks
-from croncord.service.flows import FlowService, run_record
-from croncord.service.run_request import RunRequest
+from croncord.service.runs.request import RunRequest
+from croncord.service.runs.workflows import FlowService, run_record
 from croncord.state import requests_apply
 from croncord.state.state import ClusterState
 

@@ -15,8 +15,8 @@ from workflow_jobs import DAY_SECONDS, api_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
 from croncord.service import Caller, Services
-from croncord.service.people import NODES_TOKEN
-from croncord.service.run_outcomes import with_outcome
+from croncord.service.auth.users import NODES_TOKEN
+from croncord.service.runs.outcomes import with_outcome
 from croncord.service.state_client import ReadNote, read_note
 
 USER = Caller(f"token:{NODES_TOKEN}", "admin", "127.0.0.1")

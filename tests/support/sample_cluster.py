@@ -10,7 +10,7 @@ from croncord.domain.model import CalendarSource, CalendarSpec, Period
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
 from croncord.protocol.ports import LogKey
-from croncord.service.given_files import GivenFile
+from croncord.service.runs.input_files import GivenFile
 from croncord.state.commands import PutCalendar
 
 ASKED = [

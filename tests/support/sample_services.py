@@ -26,7 +26,7 @@ from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services
-from croncord.service.passwords import Cost, hash_password
+from croncord.service.auth.passwords import Cost, hash_password
 from croncord.state.access_commands import PutToken, PutUser
 from croncord.state.commands import (
     Assignment,

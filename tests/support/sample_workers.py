@@ -7,7 +7,7 @@ from sample_services import ADMIN
 from croncord.domain.feature_level import LEVEL
 from croncord.node.vault import SecretVault
 from croncord.protocol.vitals import NodeReport
-from croncord.service.worker_keys import WorkerKeys
+from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.state.commands import AdmitNode, PutNode
 from croncord.state.worker_commands import ConfirmWorkerKey, IssueWorkerKey
 

@@ -3,9 +3,9 @@
 from builders import Cluster, at
 
 from croncord.clock import ManualClock
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.why import WhyService
 from croncord.service.state_client import StateClient
-from croncord.service.why import WhyService
 from croncord.state.port import ReplicaStatus
 
 EVE = Caller("user:eve", "viewer", "127.0.0.1")

@@ -25,7 +25,7 @@ from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose
 from croncord.raft.solo import SoloReplica
-from croncord.service.workers import WorkerDesk
+from croncord.service.cluster.worker_sessions import WorkerDesk
 from croncord.state.commands import (
     Assignment,
     AssignRuns,

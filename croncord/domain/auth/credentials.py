@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Who may come in, as the cluster holds it: roles, grants, users, tokens, links; and secrets. Frozen.
 
-What a role, a grant and a scope allow is decided in one place, `croncord.service.caller`.
+What a role, a grant and a scope allow is decided in one place, `croncord.service.auth.rbac`.
 """
 
 from collections.abc import Collection, Mapping
@@ -135,7 +135,7 @@ class User(Value, frozen=True, kw_only=True):
     role: Role
     """With grants: the role for what belongs to no job."""
     password: str
-    """Salted scrypt digest; see `croncord.service.passwords`. Empty for who has an account."""
+    """Salted scrypt digest; see `croncord.service.auth.passwords`. Empty for who has an account."""
     created_at: datetime
     grants: Grants = ()
     """Empty: the role holds for all jobs. Else jobs are reached by these only."""

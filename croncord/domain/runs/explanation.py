@@ -1,6 +1,6 @@
 """A row of the ledger as sentences: what was decided, by whom, by which rule. Pure.
 
-Every state and every reason of a row has its sentence here; `croncord.service.why` finds the row.
+Every state and every reason of a row has its sentence here; `croncord.service.jobs.why` finds the row.
 """
 
 from collections.abc import Callable, Iterator

@@ -54,7 +54,7 @@ NO_FILES: Final = RunFiles()
 
 
 class GivenFiles(Value, frozen=True, kw_only=True):
-    """The files that somebody started a run with; see `croncord.service.given_files`."""
+    """The files that somebody started a run with; see `croncord.service.runs.input_files`."""
 
     run: str
     """The run under whose id they are kept: of those on several nodes, the first."""

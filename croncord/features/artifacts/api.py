@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.protocol.artifacts import KeptFile, LeftOutFile, StoredFiles
-from croncord.service.views import Json
+from croncord.service.schemas import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_answer
 from croncord.web.api.logs import Count, when_begun
 from croncord.web.stream import send_bytes

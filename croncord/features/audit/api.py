@@ -16,7 +16,7 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.audit.verification import parse_anchor
 from croncord.domain.model import Value
 from croncord.features.audit.verification import Verification
-from croncord.service.views import Json, Time, View
+from croncord.service.schemas import Json, Time, View
 from croncord.text.printable import printable
 from croncord.web.api.endpoint import Call, Endpoint, json_answer
 from croncord.web.stream import send_bytes

@@ -10,11 +10,11 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.json_format import DONE, entry_json
 from croncord.protocol.ports import AuditTrail
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.paging import LIMIT_MAX, check_limit
+from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json
 from croncord.state.state import ClusterState
 
 _PAGES_MAX = 100

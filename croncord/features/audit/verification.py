@@ -9,7 +9,7 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.protocol.ports import AuditTrail, Peers
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker
 

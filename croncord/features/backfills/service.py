@@ -10,11 +10,11 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.lookup import find_job
+from croncord.service.schemas import Json, Rows, Time, View
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows, Time, View
 from croncord.state.backfill_apply import TICKS_MAX, runs_of_backfill
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.state import ClusterState

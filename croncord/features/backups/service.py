@@ -23,7 +23,7 @@ from croncord.domain.model import Value
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
 from croncord.protocol.ports import AuditTrail, Ledger, LogKey, Peers, RunFilter, RunLogs
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
 from croncord.state.image import encode_image
 from croncord.state.snapshot import StateCopy, copy_state

@@ -13,7 +13,7 @@ import msgspec
 from croncord.domain.model import Period
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars.ical_files import Answer, Request
-from croncord.service.slots import Slots
+from croncord.service.concurrency_limit import Slots
 
 PATIENCE_SECONDS: Final = 60.0
 _WORKER = str(Path(__file__).with_name("ical_worker.py"))

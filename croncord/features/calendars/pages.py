@@ -15,7 +15,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import CalendarSpec
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.schedule import zone_info, zone_names
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of

@@ -13,10 +13,10 @@ from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.calendars.feeds import CalendarFeeds
 from croncord.features.calendars.ical_reader import CalendarReader
-from croncord.service.caller import Caller
-from croncord.service.job_references import job_names_by
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.references import job_names_by
+from croncord.service.schemas import Json, Rows, Time, View
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows, Time, View
 from croncord.state.commands import DeleteCalendar, PutCalendar
 from croncord.state.state import ClusterState
 

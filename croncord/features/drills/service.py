@@ -7,9 +7,9 @@ from croncord.domain.fields import read_fields
 from croncord.domain.model import Freeze, FreezeOrder
 from croncord.errors import Conflict, NotFound, Unreachable
 from croncord.protocol.ports import Peers
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
+from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json
 from croncord.state.commands import FreezeNode
 from croncord.state.worker_orders import is_worker
 

@@ -18,8 +18,8 @@ from croncord.features.webhooks.service import JobAddressService
 from croncord.protocol.artifacts import FullFrames
 from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
 from croncord.protocol.ports import LogKey, RunLogs
-from croncord.service.audit_events import PING_REPEAT_SECONDS, AuditEvents
-from croncord.service.people import sha256
+from croncord.service.auth.audit_events import PING_REPEAT_SECONDS, AuditEvents
+from croncord.service.auth.users import sha256
 from croncord.service.state_client import StateClient, caller_check
 from croncord.state.commands import ReportRun
 from croncord.state.ping_commands import AttachPingLog, PingEvent, RecordPing

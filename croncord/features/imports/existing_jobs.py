@@ -7,10 +7,10 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, script_sha256
 from croncord.features.imports.crontab.origin import may_come_from
-from croncord.service.caller import Caller
-from croncord.service.hidden_jobs import job_in_reach
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import job_in_reach
 from croncord.service.lookup import seen_jobs
-from croncord.service.views import Json, spec_json
+from croncord.service.schemas import Json, spec_json
 from croncord.state.state import ClusterState
 
 

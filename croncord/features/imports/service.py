@@ -33,14 +33,14 @@ from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
+from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
-from croncord.service.job_check import JobChanges
-from croncord.service.jobs import JobService
-from croncord.service.placing import eligible_nodes, placement
-from croncord.service.slots import Slots
+from croncord.service.jobs.check import JobChanges
+from croncord.service.jobs.matching_nodes import eligible_nodes, placement
+from croncord.service.jobs.service import JobService
+from croncord.service.schemas import Time, View
 from croncord.service.state_client import StateClient
-from croncord.service.views import Time, View
 from croncord.text.files import plain_lines
 
 JOBS_MAX: Final = 500

@@ -10,7 +10,7 @@ from croncord.features.notifications.schemas import (
     NotifySettingsView,
 )
 from croncord.features.notifications.service import State
-from croncord.service.views import View
+from croncord.service.schemas import View
 from croncord.web.api.endpoint import (
     Call,
     Endpoint,

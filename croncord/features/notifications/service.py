@@ -43,13 +43,13 @@ from croncord.features.notifications.smtp_settings import smtp_errors, updated_s
 from croncord.net.http_client import mail_address_error, shown_url, wrong_url
 from croncord.protocol.ports import Vault
 from croncord.schedule.zones import zone_info
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.filters import Values, values_of
-from croncord.service.job_references import job_names_by
+from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import find_job, sees_job_id
 from croncord.service.paging import page
+from croncord.service.schemas import Json, Rows
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows
 from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, SetNotifySettings
 
 State = Literal["", "pending", "delivered", "dropped"]

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from croncord.domain.model import QUERY_CHARACTERS_MAX, Value
 from croncord.errors import NotFound
-from croncord.service.views import View
+from croncord.service.schemas import View
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer, no_content
 
 VIEWS = "/api/v1/views"

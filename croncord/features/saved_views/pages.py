@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl, urlencode
 from aiohttp import web
 
 from croncord.errors import Conflict, CronCordError, Invalid, NotFound
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other

@@ -3,9 +3,9 @@
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import SavedView
 from croncord.errors import FieldError, Invalid
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
+from croncord.service.schemas import Json, Rows
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows
 from croncord.state.commands import DeleteView, PutView
 
 

@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 from aiohttp import web
 
-from croncord.service.views import Json, Time, View
+from croncord.service.schemas import Json, Time, View
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_answer
 from croncord.web.stream import send_bytes
 

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from croncord.errors import CronCordError, Invalid, NotFound
-from croncord.service.caller import Caller
-from croncord.service.views import Json
+from croncord.service.auth.rbac import Caller
+from croncord.service.schemas import Json
 from croncord.text.ansi import plain_text
 from croncord.web import auth
 from croncord.web.pages.frame import Frame

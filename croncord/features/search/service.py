@@ -24,14 +24,14 @@ from croncord.protocol.ports import (
     SearchHit,
     SearchOrder,
 )
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
+from croncord.service.concurrency_limit import Slots
 from croncord.service.paging import check_limit
 from croncord.service.patterns import PatternChecker
-from croncord.service.run_pages import RunScan
-from croncord.service.runs import RunService
-from croncord.service.slots import Slots
+from croncord.service.runs.history import RunScan
+from croncord.service.runs.service import RunService
+from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import members_of
 

@@ -5,7 +5,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.features.secrets.key_rotation import ResealReport
 from croncord.features.secrets.service import SecretBody, SecretView
-from croncord.service.views import View
+from croncord.service.schemas import View
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
 
 SECRETS = "/api/v1/secrets"

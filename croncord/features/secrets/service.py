@@ -15,11 +15,11 @@ from croncord.domain.model import Value
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.features.secrets.key_rotation import ResealReport, keep_worker_keys_current, reseal
 from croncord.protocol.ports import Vault
-from croncord.service.caller import Caller
-from croncord.service.job_references import job_names_by
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import may_use_secret
+from croncord.service.schemas import Json, Rows, Time, View
 from croncord.service.state_client import StateClient
-from croncord.service.views import Json, Rows, Time, View
 from croncord.state.access_commands import DeleteSecret, PutSecret
 
 CHARACTERS_MIN = 4

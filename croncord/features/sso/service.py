@@ -15,11 +15,11 @@ import msgspec
 
 from croncord.domain.auth.identity_provider import AuthRequest, IdentityProvider
 from croncord.errors import CronCordError, NotFound, NotReady, Unauthenticated
-from croncord.service.access import AccessService
-from croncord.service.caller import Caller
-from croncord.service.sessions import derive, read_signed, sign
+from croncord.service.auth.authentication import AccessService
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.sessions import derive, read_signed, sign
+from croncord.service.auth.throttle import Throttle
 from croncord.service.state_client import StateClient
-from croncord.service.throttle import Throttle
 
 ERRAND_SECONDS: Final = 600
 NEXT_BYTES_MAX: Final = 2000

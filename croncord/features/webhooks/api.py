@@ -16,8 +16,8 @@ from croncord.features.webhooks.repository_deliveries import read_delivery, send
 from croncord.features.webhooks.repository_events import FORGE_NAMES, why_ignored
 from croncord.features.webhooks.results import RunOutcome
 from croncord.features.webhooks.service import JobAddressView, NewJobAddress, Started, Webhook
-from croncord.service.given_files import Files, GivenFile
-from croncord.service.views import View
+from croncord.service.runs.input_files import Files, GivenFile
+from croncord.service.schemas import View
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content

@@ -4,7 +4,7 @@ from aiohttp import web
 
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.webhooks.repository_events import FORGE_NAMES
-from croncord.service.views import Json
+from croncord.service.schemas import Json
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other

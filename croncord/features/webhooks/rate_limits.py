@@ -7,8 +7,8 @@ from typing import Final
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.errors import CronCordError
+from croncord.service.auth.throttle import Throttled, TokenBuckets
 from croncord.service.state_client import StateClient
-from croncord.service.throttle import Throttled, TokenBuckets
 from croncord.state.access_commands import RecordThrottling
 from croncord.state.throttling_apply import was_reported
 

@@ -20,8 +20,8 @@ from croncord.features.webhooks.repository_events import (
     github_event,
     gitlab_event,
 )
-from croncord.service.given_files import GivenFile
 from croncord.service.idempotency import canonical
+from croncord.service.runs.input_files import GivenFile
 from croncord.web.api.body import object_in, read_bytes
 from croncord.web.forms import pieces_of
 

@@ -27,20 +27,20 @@ from croncord.features.webhooks.repository_events import (
     RepositoryEvent,
 )
 from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
-from croncord.service.access import AccessService
-from croncord.service.approval_guards import may_report, require_ping_url
-from croncord.service.caller import Caller
-from croncord.service.flows import FlowService
-from croncord.service.given_files import Files, GivenFile
+from croncord.service.auth.approval_permissions import may_report, require_ping_url
+from croncord.service.auth.authentication import AccessService
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.sessions import derive
+from croncord.service.auth.throttle import Throttle, guess_from
+from croncord.service.auth.users import sha256
 from croncord.service.idempotency import handling_repetition
-from croncord.service.jobs import JobService
+from croncord.service.jobs.service import JobService
 from croncord.service.lookup import find_job
-from croncord.service.people import sha256
-from croncord.service.runs import RunService
-from croncord.service.sessions import derive
+from croncord.service.runs.input_files import Files, GivenFile
+from croncord.service.runs.service import RunService
+from croncord.service.runs.workflows import FlowService
+from croncord.service.schemas import Json, Rows, Time, View
 from croncord.service.state_client import StateClient, caller_check
-from croncord.service.throttle import Throttle, guess_from
-from croncord.service.views import Json, Rows, Time, View
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 
 _PURPOSE: Final = "the end of a run"

@@ -4,8 +4,8 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.flows import FlowView
-from croncord.service.views import RunView
+from croncord.service.runs.workflows import FlowView
+from croncord.service.schemas import RunView
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.api.runs import RUN, RUNS
 from croncord.web.api.start_body import read_start

@@ -27,7 +27,7 @@ from croncord.state.upstream_runs import upstream_ids
 
 
 class OrderSecrets:
-    """Implements `croncord.service.workers.SessionCipher`."""
+    """Implements `croncord.service.cluster.worker_sessions.SessionCipher`."""
 
     def __init__(self, cluster: Vault, session_key: bytes) -> None:
         self._cluster = cluster

@@ -9,9 +9,9 @@ from aiohttp import web
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
-from croncord.service.access import LINK_SECONDS, PasswordChange
-from croncord.service.created_credentials import CreatedCredentials
-from croncord.service.people import NewToken, NewUser, UserChange
+from croncord.service.auth.authentication import LINK_SECONDS, PasswordChange
+from croncord.service.auth.offboarding import CreatedCredentials
+from croncord.service.auth.users import NewToken, NewUser, UserChange
 from croncord.web import auth
 from croncord.web.api.answers import (
     LinkAnswer,

@@ -9,11 +9,11 @@ from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
 from croncord.features.backfills.service import BackfillView
 from croncord.features.calendars.service import CalendarView
-from croncord.service.edits import TickChanges
-from croncord.service.next_run import NextView
-from croncord.service.node_views import NodeView
-from croncord.service.series import SeriesView
-from croncord.service.views import JobFacts, RunView, Time, View
+from croncord.service.cluster.node_views import NodeView
+from croncord.service.jobs.edits import TickChanges
+from croncord.service.jobs.next_run import NextView
+from croncord.service.runs.skipped_series import SeriesView
+from croncord.service.schemas import JobFacts, RunView, Time, View
 
 
 class JobAnswer(View, frozen=True, kw_only=True):

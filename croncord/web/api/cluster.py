@@ -4,9 +4,9 @@ from aiohttp import web
 
 from croncord.domain.model import Value
 from croncord.features.backups.service import BackupOrder
-from croncord.service.cluster import ClusterView
-from croncord.service.level import LevelView
-from croncord.service.node_trust import NodeKeyPolicy, NodeKeysView
+from croncord.service.cluster.feature_level import LevelView
+from croncord.service.cluster.node_trust import NodeKeyPolicy, NodeKeysView
+from croncord.service.cluster.service import ClusterView
 from croncord.web.api.answers import Leader, Paused
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.stream import send_bytes

@@ -2,8 +2,8 @@
 
 from aiohttp import web
 
-from croncord.service.join_tokens import JoinTokenAnswer, JoinTokenView, NewJoinToken
-from croncord.service.views import View
+from croncord.service.cluster.join_tokens import JoinTokenAnswer, JoinTokenView, NewJoinToken
+from croncord.service.schemas import View
 from croncord.web.api.cluster import CLUSTER
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
 

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from croncord.errors import FieldError, Invalid, Malformed
 from croncord.protocol.ports import LogChunk
-from croncord.service.views import Json
+from croncord.service.schemas import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery
 from croncord.web.output import Output, count_lines, without_first_lines
 from croncord.web.stream import Event, send_bytes, send_events

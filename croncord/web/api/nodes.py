@@ -5,12 +5,12 @@ from typing import Literal
 from aiohttp import web
 
 from croncord.domain.model import Freeze, Value
-from croncord.service.cluster import WantedLogLevel
-from croncord.service.node_filter import CurrentRole, NodeFilter, NodeState
-from croncord.service.node_secrets import NodeSecretsView
-from croncord.service.node_trust import AcceptedLabels, Reservation
-from croncord.service.node_views import NodeView
-from croncord.service.views import View
+from croncord.service.cluster.node_filter import CurrentRole, NodeFilter, NodeState
+from croncord.service.cluster.node_secrets import NodeSecretsView
+from croncord.service.cluster.node_trust import AcceptedLabels, Reservation
+from croncord.service.cluster.node_views import NodeView
+from croncord.service.cluster.service import WantedLogLevel
+from croncord.service.schemas import View
 from croncord.web.api.answers import NodeList
 from croncord.web.api.endpoint import (
     Call,

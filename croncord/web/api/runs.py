@@ -7,8 +7,8 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.run_outcomes import RunWithOutcome, with_outcome
-from croncord.service.views import RunView
+from croncord.service.runs.outcomes import RunWithOutcome, with_outcome
+from croncord.service.schemas import RunView
 from croncord.web.api.answers import RunPage
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
 from croncord.web.api.waiting import WaitSeconds, wait_for_end

@@ -5,8 +5,8 @@ from typing import Any, TypeVar
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.model import Value
-from croncord.service.given_files import Files
 from croncord.service.idempotency import note_content
+from croncord.service.runs.input_files import Files
 from croncord.web import auth
 from croncord.web.api.body import object_in
 from croncord.web.api.endpoint import Call

@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from croncord.service.upcoming import Coming
+from croncord.service.jobs.upcoming import Coming
 from croncord.web.api.answers import AheadAnswer, PastAnswer
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
 

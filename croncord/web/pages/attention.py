@@ -8,11 +8,11 @@ from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
-from croncord.service.caller import Caller
-from croncord.service.job_troubles import TroubledJob
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.attention import TroubledJob
 from croncord.service.lookup import sees_job_id
+from croncord.service.schemas import Json, run_json
 from croncord.service.services import Services
-from croncord.service.views import Json, run_json
 
 _SHOWN = 10
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from croncord.clock.pacing import paced
 from croncord.errors import CronCordError
 from croncord.service import Caller
-from croncord.service.jobs import JobService
+from croncord.service.jobs.service import JobService
 from croncord.web import auth
 from croncord.web.format import sentence
 from croncord.web.forms import form_of

@@ -18,9 +18,9 @@ from croncord.errors import (
     VersionChanged,
 )
 from croncord.schedule import zone_names
-from croncord.service.caller import Caller
-from croncord.service.job_check import field_errors
-from croncord.service.views import spec_json
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.check import field_errors
+from croncord.service.schemas import spec_json
 from croncord.web import auth
 from croncord.web.diff import Comparison, compare
 from croncord.web.format import count, instant, sentence

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from croncord.domain.auth.credentials import Role
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.format import job_state
 from croncord.web.pages.frame import Frame

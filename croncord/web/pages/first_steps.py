@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from croncord.service import Services
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 
 SCRIPT = (
     'echo "Hello from $CRONCORD_NODE"\nfor i in 5 4 3 2 1; do echo "$i"; sleep 1; done\nuname -a\n'

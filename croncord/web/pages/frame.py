@@ -23,7 +23,7 @@ from croncord.protocol.ports import RunLogs
 from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.pages.assets import Assets
 from croncord.web.pages.compiling import TemplateCompiler

@@ -7,7 +7,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.outcome import newest_in_slots, worst_state
 from croncord.domain.runs.summary import RunSummary
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
 
 _RUNS_MAX = 600

@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler
 
 from croncord.clock.pacing import checkpoint
 from croncord.errors import CronCordError
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.parts import is_refresh

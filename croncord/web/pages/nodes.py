@@ -10,9 +10,9 @@ from aiohttp import web
 from multidict import MultiDict
 
 from croncord.errors import Invalid, Malformed
+from croncord.service.cluster.node_filter import NodeFilter
+from croncord.service.cluster.node_trust import AcceptedLabels
 from croncord.service.filters import values_of
-from croncord.service.node_filter import NodeFilter
-from croncord.service.node_trust import AcceptedLabels
 from croncord.text.parsing import pairs_in, pairs_text
 from croncord.web import auth
 from croncord.web.format import count

@@ -14,7 +14,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
-from croncord.service.job_troubles import FOR
+from croncord.service.jobs.attention import FOR
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.durations import usual

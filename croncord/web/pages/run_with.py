@@ -9,8 +9,8 @@ from aiohttp import web
 
 from croncord.domain.jobs.field_table import value_of
 from croncord.errors import FieldError, Invalid
-from croncord.service.caller import Caller
-from croncord.service.given_files import Files
+from croncord.service.auth.rbac import Caller
+from croncord.service.runs.input_files import Files
 from croncord.web import auth
 from croncord.web.forms import files_of, form_of
 from croncord.web.pages.frame import Frame, see_other

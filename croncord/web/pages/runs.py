@@ -9,7 +9,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
 from croncord.features.saved_views.pages import views_of
 from croncord.service.filters import values_of
-from croncord.service.runs import Skipped
+from croncord.service.runs.service import Skipped
 from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import Frame

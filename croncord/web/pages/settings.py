@@ -13,7 +13,7 @@ from croncord.domain.auth.offboarding import leftovers
 from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.service import Caller
-from croncord.service.throttle import Throttled
+from croncord.service.auth.throttle import Throttled
 from croncord.text.parsing import words_in
 from croncord.web import auth
 from croncord.web.forms import form_of

@@ -7,7 +7,7 @@ from waiting import HANG_SECONDS, eventually
 
 from croncord.cli.wait_for_workflow import _outcome_of_older_server
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.service import flows
+from croncord.service.runs import workflows
 from croncord.state.commands import ConcludeRuns, Conclusion
 
 
@@ -73,9 +73,9 @@ def test_wait_fails_and_names_the_node_that_failed(run_with, monkeypatch, server
 
 @pytest.mark.usefixtures("rollout")
 def test_wait_fails_if_the_record_of_a_node_is_missing(run_with, monkeypatch):
-    rows = flows.workflow_runs
+    rows = workflows.workflow_runs
     monkeypatch.setattr(
-        flows, "workflow_runs", lambda *args: [run for run in rows(*args) if run.target != "n2"]
+        workflows, "workflow_runs", lambda *args: [run for run in rows(*args) if run.target != "n2"]
     )
     assert run_with("job run rollout --wait", "n2")[:2] == (
         1,

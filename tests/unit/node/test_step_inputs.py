@@ -25,9 +25,9 @@ from croncord.node.agent.result_queue import ResultQueue
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.raft.solo import SoloReplica
-from croncord.service.caller import Caller
-from croncord.service.hidden_jobs import run_in_reach
-from croncord.service.views import run_json
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import run_in_reach
+from croncord.service.schemas import run_json
 from croncord.state.access_commands import PutSecret
 from croncord.state.clock_commands import BeginLaterRuns
 from croncord.state.commands import (

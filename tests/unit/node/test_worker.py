@@ -16,7 +16,7 @@ from croncord.node.worker import connection
 from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Asked, Attach, CatchUp
-from croncord.service.workers import AccessEnded, ConnectedWorker, Peer
+from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
 from croncord.state.commands import (
     Claim,
     ClaimRuns,

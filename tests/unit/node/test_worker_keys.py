@@ -14,7 +14,7 @@ from croncord.errors import NoLeader, Unauthenticated
 from croncord.node.scripted import Play, ScriptedMachine
 from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
-from croncord.service import workers
+from croncord.service.cluster import worker_sessions
 from croncord.state.commands import MarkNodes, PutNode, RemoveNode
 from croncord.state.worker_commands import (
     ConfirmWorkerKey,
@@ -120,7 +120,7 @@ async def test_a_new_key_cannot_be_read_on_the_network(site):
 
 
 async def test_rotation_ends_the_old_key_and_its_connections_and_reports_a_copy(site, monkeypatch):
-    monkeypatch.setattr(workers, "DUPLICATE_SECONDS", 0.0)
+    monkeypatch.setattr(worker_sessions, "DUPLICATE_SECONDS", 0.0)
     applied = []
     site.replica.subscribe(lambda _index, command, _outcome: applied.append(type(command)))
     site.begin()
@@ -216,9 +216,9 @@ async def test_a_copy_is_refused_by_every_member_and_reported(site, monkeypatch)
                 await site.connect(url=url, instance="copy", wants_orders=wants_orders)
     await other.stop()
     assert not duplicates(site), "a worker is also refused for a moment after a fast reboot"
-    monkeypatch.setattr(workers, "DUPLICATE_SECONDS", 0.0)
+    monkeypatch.setattr(worker_sessions, "DUPLICATE_SECONDS", 0.0)
     assert len(duplicates(site)) == 1
-    monkeypatch.setattr(workers, "DUPLICATE_FORGOTTEN_SECONDS", 0.0)
+    monkeypatch.setattr(worker_sessions, "DUPLICATE_FORGOTTEN_SECONDS", 0.0)
     assert not duplicates(site)
 
 

@@ -32,7 +32,7 @@ from croncord.protocol.worker import (
     RenewKey,
     Report,
 )
-from croncord.service.worker_rights import own_command
+from croncord.service.cluster.worker_permissions import own_command
 from croncord.state.access_commands import PutSecret
 from croncord.state.apply import HANDLERS
 from croncord.state.commands import (

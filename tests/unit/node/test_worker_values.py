@@ -15,7 +15,7 @@ from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.scripted import Play
 from croncord.protocol.worker import Report
-from croncord.service.worker_rights import RUNS_MAX, own_command
+from croncord.service.cluster.worker_permissions import RUNS_MAX, own_command
 from croncord.state.commands import (
     COMMAND_BYTES_MAX,
     Claim,

@@ -9,7 +9,7 @@ from builders import at
 from croncord.domain.fields import write_fields
 from croncord.domain.health import judge
 from croncord.domain.runs.lifecycle import Reason, Trigger
-from croncord.service.cluster import cluster_delay
+from croncord.service.cluster.service import cluster_delay
 
 ONE_NODE = {"leader": "n1", "quorum": True, "voters": 1, "survives": 0, "paused": False}
 

@@ -15,7 +15,7 @@ from croncord.node.peers.node_reports import NodeReports
 from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
 from croncord.scheduler.planner_input import PlannerTimeouts
-from croncord.service.cluster import backlog
+from croncord.service.cluster.service import backlog
 from croncord.state.apply import apply
 from croncord.state.commands import AssignRuns, PutJob, PutNode, TriggerRun
 from croncord.state.level_apply import NeedsUpgrade

@@ -16,12 +16,12 @@ from croncord.errors import (
     Unauthenticated,
 )
 from croncord.raft.solo import SoloReplica
-from croncord.service.access import AccessService
-from croncord.service.caller import Caller
-from croncord.service.people import PeopleService
-from croncord.service.sessions import SESSION_SECONDS
+from croncord.service.auth.authentication import AccessService
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.sessions import SESSION_SECONDS
+from croncord.service.auth.throttle import Throttled
+from croncord.service.auth.users import PeopleService
 from croncord.service.state_client import StateClient
-from croncord.service.throttle import Throttled
 from croncord.state import access_apply
 
 HERE = "127.0.0.1"

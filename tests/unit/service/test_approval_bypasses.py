@@ -12,8 +12,8 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, Forbidden
 from croncord.features.heartbeats.service import Body
 from croncord.service import Caller
-from croncord.service.job_check import JobChanges
-from croncord.service.people import sha256
+from croncord.service.auth.users import sha256
+from croncord.service.jobs.check import JobChanges
 from croncord.state.access_commands import PutJobAddress
 
 SECOND_ADMIN = Caller("user:cy", "admin", "")

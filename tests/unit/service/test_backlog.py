@@ -3,7 +3,7 @@ import pytest
 from builders import Cluster, at
 
 from croncord.domain.model import Misfire
-from croncord.service.cluster import backlog
+from croncord.service.cluster.service import backlog
 
 
 @pytest.mark.parametrize(

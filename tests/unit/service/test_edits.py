@@ -6,7 +6,7 @@ from sample_services import OPERATOR, VIEWER
 
 from croncord.domain.model import JobSpec
 from croncord.errors import Forbidden, NotFound, VersionChanged
-from croncord.service.edits import tick_changes
+from croncord.service.jobs.edits import tick_changes
 
 
 def spec(schedule, **fields):

@@ -5,8 +5,8 @@ from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import Conflict, Invalid, NotFound, TooLarge
 from croncord.protocol.ports import LogKey
-from croncord.service import given_files
-from croncord.service.given_files import GivenFile, file_name
+from croncord.service.runs import input_files
+from croncord.service.runs.input_files import GivenFile, file_name
 
 ASKED = [{"name": "REPORT", "kind": "file"}, {"name": "NOTE"}]
 
@@ -88,7 +88,7 @@ async def test_nothing_stays_of_files_with_which_nothing_was_started(office, mon
     run = office.services.jobs.run
     first = await run(OPERATOR, "load", files=report(b"1"), idempotency_key="k")
     assert await run(OPERATOR, "load", files=report(b"1"), idempotency_key="k") == first
-    monkeypatch.setattr(given_files, "BYTES_MAX", 10)
+    monkeypatch.setattr(input_files, "BYTES_MAX", 10)
     with pytest.raises(TooLarge):
         await run(OPERATOR, "load", files=report(b"12345", b"678901"))
     assert len(kept) == 2

@@ -11,7 +11,7 @@ from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.imports.service import ImportWish
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
-from croncord.service.job_check import JobChanges
+from croncord.service.jobs.check import JobChanges
 from croncord.state.commands import DrainNode
 from croncord.state.state import ClusterState
 

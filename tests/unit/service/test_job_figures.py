@@ -4,7 +4,8 @@ import pytest
 from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
-from croncord.service import Caller, job_metrics
+from croncord.service import Caller
+from croncord.service.metrics import jobs
 
 
 async def figures(office, caller=ADMIN):
@@ -53,7 +54,7 @@ async def test_a_success_and_its_failures_between_two_looks_are_not_overlooked(o
 
 
 async def test_the_ledger_is_asked_about_so_many_jobs_per_page(office, monkeypatch):
-    monkeypatch.setattr(job_metrics, "LOOKUPS_MAX", 1)
+    monkeypatch.setattr(jobs, "LOOKUPS_MAX", 1)
     for name in ("one", "two"):
         await office.job(name)
         await office.ran(name, state="succeeded")
@@ -68,7 +69,7 @@ async def test_the_ledger_is_asked_about_so_many_jobs_per_page(office, monkeypat
 
 
 async def test_jobs_above_the_limit_are_counted_and_not_named(office, monkeypatch):
-    monkeypatch.setattr(job_metrics, "JOBS_MAX", 2)
+    monkeypatch.setattr(jobs, "JOBS_MAX", 2)
     for name in ("first", "second", "third"):
         await office.job(name)
     assert {job for _, job in await figures(office)} == {"first", "second"}

@@ -12,7 +12,7 @@ from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
-from croncord.service.job_check import JobChanges
+from croncord.service.jobs.check import JobChanges
 
 BOTH = ["team-a", "team-b"]
 

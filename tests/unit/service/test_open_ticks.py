@@ -9,8 +9,8 @@ from builders import NOON, Cluster
 
 from croncord.domain.calendars import closed_by, read_calendar
 from croncord.domain.jobs.scheduled_times import undecided_ticks
-from croncord.service import open_ticks
-from croncord.service.open_ticks import OpenTicks
+from croncord.service.jobs import next_allowed_time
+from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.state.commands import PutCalendar
 
 CALENDARS = {
@@ -47,7 +47,7 @@ def by_looking(state, job):
 @pytest.mark.heavy
 @pytest.mark.parametrize("at_once", [7, 10_000])
 def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_once):
-    monkeypatch.setattr(open_ticks, "LOOKED_AT", at_once)
+    monkeypatch.setattr(next_allowed_time, "LOOKED_AT", at_once)
     known, state = OpenTicks(), cluster.state
     for job in state.jobs.values():
         for due in islice(undecided_ticks(job), 0, 900, 50):

@@ -5,7 +5,7 @@ from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 
 from croncord.clock import ManualClock
 from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
-from croncord.service.access import AccessService
+from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check
 from croncord.state.commands import PauseCluster
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.service.script_check import script_facts
+from croncord.service.jobs.script_check import script_facts
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.protocol.ports import AuditFilter
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 
 EVE = Caller("user:eve", "operator", "")
 TEAM = Caller("user:tim", "viewer", "", grants=(Grant(role="operator", tags=("team",)),))

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.service.series import shorten
+from croncord.service.runs.skipped_series import shorten
 
 STATES = {"r": RunState.SUCCEEDED, "s": RunState.SKIPPED}
 

@@ -9,7 +9,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.solo import SoloReplica
-from croncord.service.cluster import WantedLogLevel
+from croncord.service.cluster.service import WantedLogLevel
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.commands import SetLogLevel
 from croncord.state.state import Outcome, Refusal

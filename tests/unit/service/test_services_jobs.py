@@ -9,7 +9,7 @@ from waiting import eventually
 
 from croncord.clock import ManualClock
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
-from croncord.service.job_order import KEPT
+from croncord.service.jobs.sorting import KEPT
 from croncord.state.commands import DecideTicks, JobDecisions
 
 GOOD = {"name": "backup", "script": "true\n", "schedule": "30 2 * * *"}

@@ -10,7 +10,7 @@ from croncord.domain.model import Node
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.protocol.ports import LogStatus
-from croncord.service import runs
+from croncord.service.runs import service as runs
 from croncord.state.commands import PutNode
 
 

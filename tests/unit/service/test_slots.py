@@ -6,8 +6,8 @@ import pytest
 from waiting import eventually
 
 from croncord.errors import NotReady
-from croncord.service import slots
-from croncord.service.slots import Slots
+from croncord.service import concurrency_limit
+from croncord.service.concurrency_limit import Slots
 
 
 class Requests:
@@ -40,7 +40,7 @@ async def test_one_caller_holds_one_slot_at_most():
 
 
 async def test_full_queue_of_a_caller_rejects_only_that_caller(monkeypatch):
-    monkeypatch.setattr(slots, "REQUESTS_PER_CALLER", 2)
+    monkeypatch.setattr(concurrency_limit, "REQUESTS_PER_CALLER", 2)
     requests = Requests(2)
     await requests.send("eve", "eve")
     with pytest.raises(NotReady, match=r"too many checks are queued.*2 for each user or token"):
@@ -52,7 +52,7 @@ async def test_full_queue_of_a_caller_rejects_only_that_caller(monkeypatch):
 
 
 async def test_queue_of_all_callers_is_bounded(monkeypatch):
-    monkeypatch.setattr(slots, "REQUESTS_MAX", 3)
+    monkeypatch.setattr(concurrency_limit, "REQUESTS_MAX", 3)
     requests = Requests(1)
     await requests.send("a", "b", "c")
     with pytest.raises(NotReady, match="the limit is 3"):
@@ -64,7 +64,7 @@ async def test_request_that_waits_too_long_is_rejected_and_leaves_the_queue(monk
     requests = Requests(1)
     await requests.send("eve")
     with monkeypatch.context() as patch:
-        patch.setattr(slots, "WAIT_SECONDS", 0)
+        patch.setattr(concurrency_limit, "WAIT_SECONDS", 0)
         with pytest.raises(NotReady, match="waited 0 seconds"):
             await requests.work("ada")
     await requests.send("ada")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from builders import Cluster
 
-from croncord.service.stranded import AFTER, stranded_runs
+from croncord.service.runs.overdue import AFTER, stranded_runs
 from croncord.state.commands import TriggerRun
 
 

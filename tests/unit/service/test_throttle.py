@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.service.throttle import KEYS_MAX, Throttle, Throttled, browser_mark, guess_of
+from croncord.service.auth.throttle import KEYS_MAX, Throttle, Throttled, browser_mark, guess_of
 
 
 @pytest.fixture

@@ -7,7 +7,8 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound
-from croncord.service import Caller, trials
+from croncord.service import Caller
+from croncord.service.jobs import test_runs
 
 TEAM = Caller(
     "user:zoe", "viewer", "", grants=(Grant(role="operator", tags=("web",), run_as=("*",)),)
@@ -107,7 +108,7 @@ async def test_who_is_limited_to_some_jobs_sees_and_ends_their_own_trials(office
 
 
 async def test_only_so_many_are_tried_at_once(office, monkeypatch):
-    monkeypatch.setattr(trials, "TRIALS_AT_ONCE", 2)
+    monkeypatch.setattr(test_runs, "TRIALS_AT_ONCE", 2)
     first = await start(office)
     await start(office)
     with pytest.raises(Conflict, match="too many test runs: 2 are already active"):

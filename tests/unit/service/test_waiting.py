@@ -11,7 +11,7 @@ from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
-from croncord.service.pending_reason import waits_for
+from croncord.service.runs.pending_reason import waits_for
 from croncord.state.commands import (
     Backfill,
     Claim,

@@ -11,7 +11,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
-from croncord.service.given_files import GivenFile
+from croncord.service.runs.input_files import GivenFile
 from croncord.state import joins, starting
 from croncord.state.apply import apply
 from croncord.state.commands import Assignment, AssignRuns, PauseJob, RemoveNode

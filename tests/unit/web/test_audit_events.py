@@ -20,7 +20,7 @@ from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person
 from croncord.domain.model import SavedView
 from croncord.errors import NoLeader, OutcomeUnknown, Unauthenticated
-from croncord.service import audit_events
+from croncord.service.auth import audit_events
 from croncord.state.commands import PutJob, PutView
 from croncord.state.state import Outcome
 

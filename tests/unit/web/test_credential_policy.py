@@ -15,13 +15,13 @@ from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
-from croncord.service import access as access_module
-from croncord.service.password_attempts import (
+from croncord.service.auth import authentication as access_module
+from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
     INTERVAL_SECONDS,
     QUEUE_SECONDS_MAX,
 )
-from croncord.service.throttle import Throttled
+from croncord.service.auth.throttle import Throttled
 from croncord.state.access_commands import RecordTokenUse
 
 DAY = 86400

@@ -10,7 +10,7 @@ from sample_services import ADMIN
 
 from croncord.errors import Invalid
 from croncord.node.vault import SecretVault
-from croncord.service.run_request import RunRequest
+from croncord.service.runs.request import RunRequest
 
 RUN = "/api/v1/jobs/deploy/run"
 KEY = {"Idempotency-Key": "77-1"}

@@ -13,7 +13,7 @@ from sample_services import ADMIN
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
 from croncord.features.imports.service import JOBS_MAX, ImportWish
-from croncord.service.caller import Caller
+from croncord.service.auth.rbac import Caller
 
 CRONICLE = Path(__file__).parents[2] / "data" / "import" / "cronicle.txt"
 CRONTAB = """\

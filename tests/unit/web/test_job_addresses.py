@@ -9,7 +9,7 @@ import pytest
 from sample_services import ADMIN
 from waiting import eventually
 
-from croncord.service.throttle import SHARED_FREE_FAILURES
+from croncord.service.auth.throttle import SHARED_FREE_FAILURES
 from croncord.state.snapshot import encode_state
 
 ADDRESSES = "/api/v1/jobs/deploy/addresses"

@@ -9,7 +9,7 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError
-from croncord.service.views import spec_json
+from croncord.service.schemas import spec_json
 from croncord.web.pages.job_form import (
     NAMES,
     Typed,

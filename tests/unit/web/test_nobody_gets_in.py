@@ -12,7 +12,7 @@ from page_visitor import visiting
 from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Token
-from croncord.service.people import sha256
+from croncord.service.auth.users import sha256
 from croncord.web.api.openapi import describe
 from croncord.web.api.table import ENDPOINTS
 from croncord.web.parts import PUBLIC_PATHS, SECRET_PREFIXES

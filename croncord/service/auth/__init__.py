@@ -1,0 +1,1 @@
+"""Authentication, users, API tokens and role-based access control (RBAC)."""

@@ -1,0 +1,456 @@
+"""Coming in: tokens, passwords, sessions, one-time links; and going out."""
+
+import hmac
+import logging
+import secrets
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Literal
+from urllib.parse import urlsplit
+
+import msgspec
+
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import Link, Role, Token, User
+from croncord.domain.auth.identity_provider import Person
+from croncord.domain.fields import read_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
+from croncord.domain.model import Value
+from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
+from croncord.service.auth.audit_events import AuditEvents
+from croncord.service.auth.password_attempts import PasswordAttempts
+from croncord.service.auth.passwords import hash_password, is_password, waste_time
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.sessions import (
+    NEVER,
+    SESSION_SECONDS,
+    Session,
+    csrf_token,
+    ending_of,
+    fingerprint,
+    seal,
+    seal_link,
+    session_of,
+    unseal,
+    unseal_link,
+)
+from croncord.service.auth.throttle import Throttle, browser_mark, guess_of
+from croncord.service.auth.token_usage import TokenUsage
+from croncord.service.auth.users import NODES_TOKEN, PeopleService, sha256
+from croncord.service.schemas import Json
+from croncord.service.state_client import StateClient
+from croncord.state.access_commands import (
+    AdmitUser,
+    ChangePassword,
+    EndSession,
+    PutLink,
+    PutUser,
+    UseLink,
+)
+
+LINK_SECONDS = 15 * 60
+Purpose = Literal["setup", "signin"]
+
+_log = logging.getLogger(__name__)
+
+
+class PasswordChange(Value, frozen=True, kw_only=True):
+    """Request to change a user's password. The current password is required."""
+
+    current_password: str
+    password: str
+
+
+class AccessService:
+    """Checks callers, and lets them in and out."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        people: PeopleService,
+        audit_events: AuditEvents,
+        admin_token_sha256: str,
+        not_ready: Callable[[], str] = str,
+        *,
+        policy: SecurityPolicy,
+    ) -> None:
+        """`not_ready` says why this node may not know yet what the others know."""
+        self._state_client = state_client
+        self._people = people
+        self._audit_events = audit_events
+        self._admin_token_sha256 = admin_token_sha256
+        self._not_ready = not_ready
+        self._policy = policy
+        self._throttle = Throttle(state_client.clock)
+        self._attempts = PasswordAttempts(state_client.clock)
+        self.token_usage = TokenUsage(state_client)
+
+    # Coming in
+
+    async def authenticate_token(self, token: str, address: str) -> Caller:
+        """Return who holds the token. Raises Unauthenticated, and NotReady when that may be wrong."""
+        return _token_holder(self._token(token), address)
+
+    def confirm(self, caller: Caller) -> None:
+        """Look again at what let the caller in: for requests that take time, and streams.
+
+        Raises Unauthenticated when it has ended, Conflict when it gives them something else by now.
+        """
+        if caller.session is None:
+            return
+        now = self._in_session(caller.session, caller.address)
+        key = self._state_client.state.session_key
+        if now is None or (caller.csrf and caller.csrf != csrf_token(caller.session, key)):
+            raise Unauthenticated(
+                "your session or API token is no longer valid",
+                hint="Sign in again, or use another token.",
+            )
+        if (now.role, now.grants, now.scopes) != (caller.role, caller.grants, caller.scopes):
+            raise Conflict(
+                "your permissions changed while the request was in progress", hint="Try again."
+            )
+
+    def maker(self, name: str, made_at: datetime) -> Caller | None:
+        """Return who made something then, with what they may by now; None when they are gone."""
+        agreed, now = self._state_client.state, self._state_client.now()
+        kind, _, own_name = name.partition(":")
+        if kind == "user":
+            user = agreed.users.get(own_name)
+            return _person(user, "") if user and user.created_at <= made_at else None
+        if name == f"token:{NODES_TOKEN}":
+            return Caller(name, "admin", "")
+        for token in agreed.tokens.values():
+            is_creator = name == f"token:{token.name}" and token.created_at <= made_at
+            if is_creator and not self._policy.is_expired(token, now):
+                return _token_holder(token, "")
+        return None
+
+    def _token(self, secret: str) -> Token:
+        """Return the token with that secret. Raises Unauthenticated, NotReady."""
+        digest, now = sha256(secret), self._state_client.now()
+        setting = self._admin_token_sha256
+        if setting and hmac.compare_digest(digest, setting):
+            return _setting_token(setting, now)
+        for known in self._state_client.state.tokens.values():
+            if hmac.compare_digest(known.sha256, digest):
+                expiry = self._policy.expiry_of(known)
+                if expiry is not None and expiry <= now:
+                    raise Unauthenticated(
+                        f"API token {known.name!r} expired on {iso_utc(expiry)}",
+                        hint="Ask an admin for a new token."
+                        if expiry == known.expires_at
+                        else f"Tokens work for at most {self._policy.token_max_age_days} days. "
+                        "Ask an admin to rotate the token.",
+                    )
+                self.token_usage.note(known.id)
+                return known
+        if reason := self._not_ready():
+            raise NotReady(
+                f"this node cannot verify the API token yet: {reason}",
+                hint="Try again in a few seconds.",
+            )
+        raise Unauthenticated(
+            "unknown API token",
+            hint="The token may have been revoked. Ask an admin for a new token.",
+        )
+
+    async def sign_in(
+        self, name: str, password: str, address: str, browser: str = ""
+    ) -> tuple[Caller, str]:
+        """Check a password; returns who it is and the session cookie's value.
+
+        `browser` is what `browser_mark` gave it the last time. Raises Unauthenticated, and Throttled
+        after many failures for the name from the address, or several in that browser; NotReady where
+        no user can be known yet.
+        """
+        self._people.require_passwords()
+        guess = guess_of(name, address, browser, self._session_key())
+        self._throttle.attempt(*guess)
+        user = self._state_client.state.users.get(name)
+        check = partial(_check_password, name, user, password, address)
+        is_theirs = await (
+            check() if guess.is_known_browser else self._attempts.check(address, check)
+        )
+        if user is None or not is_theirs:
+            raise Unauthenticated("incorrect username or password")
+        self._throttle.succeeded(guess.key)
+        return await self._sign_in(user, address, "password")
+
+    def browser_mark(self, name: str) -> str:
+        """Return what a browser may keep in which that user has signed in."""
+        return browser_mark(name, self._state_client.state.session_key)
+
+    async def change_password(self, caller: Caller, name: str, fields: Json) -> str:
+        """Have a user choose another password, who knows the present one: it is what proves them.
+
+        Returns the value of a new session's cookie; all sessions that there were have ended.
+        Raises Invalid, and Throttled after several wrong ones by the caller; NotFound for admins, who
+        know all users.
+        """
+        caller.require_scope("admin")
+        self._people.require_passwords()
+        wanted = read_fields(PasswordChange, fields)
+        self._throttle.attempt(caller.name)
+        user = (await self._state_client.read()).users.get(name)
+        if user is None and caller.may("admin"):
+            raise NotFound(
+                f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
+            )
+        check = partial(_check_password, name, user, wanted.current_password, caller.address)
+        is_theirs = await self._attempts.check(caller.address, check)
+        if user is None or not is_theirs:
+            raise Invalid([FieldError("current_password", "is incorrect")])
+        self._throttle.succeeded(caller.name)
+        digest = await hash_password(wanted.password)
+        changed: User = await self._state_client.propose(
+            lambda at: ChangePassword(
+                at=at, by=caller.name, name=name, known=user.password, password=digest
+            )
+        )
+        return self._begin(changed, caller.address)[1]
+
+    async def admit(self, person: Person, address: str) -> tuple[Caller, str]:
+        """Begin a session for whom an identity provider vouches; returns who and the cookie's value.
+
+        The first time creates them, and what they may follows the provider at each sign-in. Raises
+        Conflict when somebody else has the name here, Invalid for a name that cannot be one.
+        """
+        user = self._state_client.state.user_with(person.account)
+        if user is None or (user.role, user.grants) != (person.role, person.grants):
+            named = () if user else look_alike_errors(person.name)
+            if errors := [*name_errors(person.name), *named]:
+                raise Invalid(errors)
+            user = await self._state_client.propose(
+                lambda at: AdmitUser(
+                    at=at,
+                    by=f"provider:{urlsplit(person.account.issuer).hostname}",
+                    name=person.name,
+                    account=person.account,
+                    role=person.role,
+                    grants=person.grants,
+                )
+            )
+        return await self._sign_in(user, address, f"SSO at {person.account.issuer}")
+
+    async def sign_in_token(self, token: str, address: str) -> tuple[Caller, str]:
+        """Begin a session with what an API token may; returns who it is and the cookie's value.
+
+        Raises Unauthenticated. Nobody guesses a token, so wrong ones are not counted.
+        """
+        try:
+            known = self._token(token)
+        except Unauthenticated:
+            _tell_failure("token", address)
+            raise
+        return await self._sign_in(known, address, "API token")
+
+    def session(self, cookie: str, address: str) -> Caller | None:
+        """Return whose session the cookie is, with its CSRF token; None when it is none."""
+        session = self._unseal(cookie)
+        caller = self._in_session(session, address) if session else None
+        if session is None or caller is None:
+            return None
+        self.token_usage.note(session.token)
+        return replace(caller, csrf=csrf_token(session, self._state_client.state.session_key))
+
+    async def end_session(self, caller: Caller, cookie: str) -> None:
+        """Make the cookie worthless on every node, wherever a copy of it may be."""
+        session = self._unseal(cookie)
+        if session is not None:
+            ending = ending_of(session)
+            await self._state_client.propose(
+                lambda at: EndSession(
+                    at=at, by=caller.name, session=ending.digest, until=ending.until
+                )
+            )
+
+    def _unseal(self, cookie: str) -> Session | None:
+        now = self._state_client.now().timestamp()
+        return unseal(cookie, self._state_client.state.session_key, now)
+
+    def _in_session(self, session: Session, address: str) -> Caller | None:
+        """Return who is in it, as long as all that began it holds: person or token, secret, and time."""
+        agreed, now = self._state_client.state, self._state_client.now()
+        is_ended = ending_of(session).digest in agreed.ended_sessions
+        holder = self._holder(session)
+        if holder is None or is_ended or session.expires <= now.timestamp():
+            return None
+        if session.password != fingerprint(holder):
+            return None
+        if isinstance(holder, User):
+            if holder.account is None and not self._policy.password_sign_in:
+                return None
+            caller = _person(holder, address)
+        elif not self._policy.is_expired(holder, now):
+            caller = _token_holder(holder, address)
+        else:
+            return None
+        return replace(caller, session=session)
+
+    def _holder(self, session: Session) -> User | Token | None:
+        agreed = self._state_client.state
+        if session.user:
+            return agreed.users.get(session.user)
+        if session.token == NODES_TOKEN and self._admin_token_sha256:
+            return _setting_token(self._admin_token_sha256, self._state_client.now())
+        return agreed.tokens.get(session.token)
+
+    # One-time links
+
+    async def make_link(self, caller: Caller | None, purpose: Purpose) -> str:
+        """Make a link's secret, good once within 15 minutes; None asks for the node itself.
+
+        A link that somebody made is worth nothing once they are.
+        """
+        secret = secrets.token_urlsafe(24)
+        if caller is not None:
+            caller.require("admin")
+        if purpose == "setup":
+            self._people.require_passwords()
+        if caller is not None and caller.session is not None:
+            maker = msgspec.structs.replace(caller.session, id=secret, expires=NEVER)
+            secret = seal_link(maker, self._state_client.state.session_key)
+        await self._state_client.propose(
+            lambda at: PutLink(
+                at=at,
+                by=caller.name if caller else "",
+                link=Link(
+                    sha256=sha256(secret),
+                    purpose=purpose,
+                    expires_at=at + timedelta(seconds=LINK_SECONDS),
+                ),
+            ),
+            draws_secret=True,
+        )
+        return secret
+
+    def link_purpose(self, secret: str) -> Purpose:
+        """Say what an unused link is for, without using it. Raises NotFound."""
+        link = self._state_client.state.links.get(sha256(secret))
+        if link is None or link.expires_at <= self._state_client.now():
+            raise NotFound(
+                "this link has expired or was already used",
+                hint="Create a new link. For a setup link, run `croncord setup-link` on a node.",
+            )
+        return link.purpose
+
+    async def use_link(self, secret: str, address: str) -> tuple[Caller, str]:
+        """Sign in as who made the link; returns who it is and the session cookie's value.
+
+        Raises NotFound.
+        """
+        maker = self._link_maker(secret)
+        await self._spend(secret, "signin")
+        if maker is None:
+            raise NotFound(
+                "this link is not associated with a user or API token",
+                hint="Create a new link on this node.",
+            )
+        return await self._sign_in(maker, address, "sign-in link")
+
+    async def set_up(
+        self, secret: str, name: str, password: str, address: str
+    ) -> tuple[Caller, str]:
+        """Create the first admin with a set-up link, and sign in. Raises NotFound, Invalid."""
+        self._link_maker(secret)
+        user = await self._people.new_user({"name": name, "role": "admin", "password": password})
+        if name in self._state_client.state.users:
+            raise Conflict(f"user {name!r} already exists", hint="Choose another name.")
+        await self._spend(secret, "setup")
+        await self._state_client.propose(
+            lambda at: PutUser(at=at, by="link:setup", user=user, expect_new=True)
+        )
+        return await self._sign_in(user, address, "setup link")
+
+    def _link_maker(self, secret: str) -> User | Token | None:
+        """Return who made a link, None for a node. Raises NotFound when they could not make it now."""
+        made_by = unseal_link(secret, self._state_client.state.session_key)
+        if made_by is None:
+            return None
+        caller = self._in_session(made_by, "")
+        if caller is None or not caller.may("admin"):
+            raise NotFound(
+                "the user or API token that created this link no longer has admin access on this "
+                "node",
+                hint="Create a new link on this node.",
+            )
+        return self._holder(made_by)
+
+    async def _spend(self, secret: str, purpose: Purpose) -> None:
+        if self.link_purpose(secret) != purpose:
+            raise NotFound(
+                "this is the wrong kind of link: setup links and sign-in links are not interchangeable",
+                hint="Create a new link. For a setup link, run `croncord setup-link` on a node.",
+            )
+        await self._state_client.propose(
+            lambda at: UseLink(at=at, by=f"link:{purpose}", sha256=sha256(secret))
+        )
+
+    def _session_key(self) -> bytes:
+        """Return what sessions are signed with. Raises NotReady when there is no cluster yet."""
+        key = self._state_client.state.session_key
+        if not key:
+            raise NotReady("the cluster is still being set up", hint="Try again in a few seconds.")
+        return key
+
+    async def _sign_in(self, holder: User | Token, address: str, method: str) -> tuple[Caller, str]:
+        caller, cookie = self._begin(holder, address)
+        await self._audit_events.record(caller, "session.start", caller.name, f"with {method}")
+        return caller, cookie
+
+    def _begin(self, holder: User | Token, address: str) -> tuple[Caller, str]:
+        key = self._session_key()
+        session = msgspec.structs.replace(
+            session_of(holder),
+            id=secrets.token_urlsafe(16),
+            expires=int(self._state_client.now().timestamp()) + SESSION_SECONDS,
+        )
+        caller = (
+            _person(holder, address) if isinstance(holder, User) else _token_holder(holder, address)
+        )
+        return replace(caller, csrf=csrf_token(session, key), session=session), seal(session, key)
+
+
+async def _check_password(name: str, user: User | None, password: str, address: str) -> bool:
+    """Whether it is the user's password; logs a failure. An unknown user takes just as long."""
+    if user is None or not user.password:
+        await waste_time()
+    elif await is_password(password, user.password):
+        return True
+    _tell_failure(f"user:{name[:128]}", address)
+    return False
+
+
+def _setting_token(sha256: str, now: datetime) -> Token:
+    """Return the admin's token that the nodes' settings name, as if it were agreed."""
+    role: Role = "admin"
+    return Token(
+        id=NODES_TOKEN, name=NODES_TOKEN, role=role, sha256=sha256, created_at=now, created_by=""
+    )
+
+
+def _token_holder(token: Token, address: str) -> Caller:
+    name = f"token:{token.name}"
+    return Caller(
+        name,
+        token.role,
+        address,
+        grants=token.grants,
+        scopes=token.scopes,
+        session=session_of(token),
+    )
+
+
+def _person(user: User, address: str) -> Caller:
+    return Caller(
+        f"user:{user.name}", user.role, address, grants=user.grants, session=session_of(user)
+    )
+
+
+def _tell_failure(name: str, address: str) -> None:
+    _log.warning(
+        "sign-in refused: %r from %s", name, address, extra={"by": name, "address": address}
+    )

@@ -1,0 +1,80 @@
+"""Permission checks for dependencies, which pass outputs, artifacts and parameters downstream.
+
+A dependency is authorized by a user who can edit the downstream job and see the upstream job. It is
+suspended when the upstream job leaves a team and an editor of the downstream job cannot see it.
+"""
+
+from collections.abc import Collection
+from functools import cached_property
+
+from croncord.domain.model import Job, JobSpec
+from croncord.errors import FieldError, Invalid
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import sees
+from croncord.state.state import ClusterState
+
+
+class DependencyRights:
+    """Decides what one change by one caller does to dependencies."""
+
+    def __init__(self, state: ClusterState, cluster: ClusterState, caller: Caller) -> None:
+        """Jobs are looked up in `state`, which may be a draft; grants in `cluster`."""
+        self._state = state
+        self._cluster = cluster
+        self._caller = caller
+
+    def require(self, spec: JobSpec, old: Job | None) -> None:
+        """Raise Invalid if the definition passes on more than the caller can see."""
+        if not self._caller.is_limited:
+            return
+        kept = {entry.job for entry in old.spec.after} if old is not None else set()
+        for name in dict.fromkeys(entry.job for entry in spec.after if entry.job != spec.name):
+            upstream = self._state.job_named(name)
+            if upstream is not None and sees(self._caller, upstream):
+                continue
+            if old is None or name not in kept:
+                message = f"job {name!r} does not exist, or you cannot access it"
+                raise Invalid([FieldError("after", message)])
+            added = [tag for tag in spec.tags if tag not in old.spec.tags]
+            foreign = [tag for tag in added if not self._caller.may_job("edit", [tag])]
+            if upstream and foreign and not self._editors_see(foreign, upstream.spec.tags):
+                message = (
+                    "cannot share this job with another team, because it depends on a job that you "
+                    "cannot access; ask an admin to change the tags"
+                )
+                raise Invalid([FieldError("tags", message)])
+
+    def resumed(self, spec: JobSpec, old: Job | None) -> tuple[str, ...]:
+        """Return the suspended upstream jobs that all editors of the definition can see again."""
+        found = map(self._state.job_named, old.rights.suspended if old is not None else ())
+        return tuple(
+            job.name for job in found if job and self._editors_see(spec.tags, job.spec.tags)
+        )
+
+    def kept_downstream(self, spec: JobSpec, old: Job | None) -> tuple[str, ...] | None:
+        """Return the IDs of the jobs that stay downstream if the job leaves a team; else None."""
+        if old is None or self._state.level < 4:
+            return None
+        lost = set(old.spec.tags).difference(spec.tags)
+        if not lost or all(lost.isdisjoint(it.tags) for each in self._teams for it in each.grants):
+            return None
+        downstream = self._state.jobs_after(old.name)
+        return tuple(job.id for job in downstream if self._editors_see(job.spec.tags, spec.tags))
+
+    def _editors_see(self, tags: Collection[str], upstream_tags: Collection[str]) -> bool:
+        editors = (each for each in self._teams if each.may_job("edit", tags))
+        return all(each.may_job("read", upstream_tags) for each in editors)
+
+    @cached_property
+    def _teams(self) -> list[Caller]:
+        """One caller for each set of grants that a user or token has."""
+        grants = {user.grants for user in self._cluster.users.values()}
+        grants |= {token.grants for token in self._cluster.tokens.values()}
+        return [Caller("", "viewer", "", grants=each) for each in grants if each]
+
+
+def suspended_by_deletion(state: ClusterState, caller: Caller, job_id: str) -> tuple[str, ...]:
+    """Return the IDs of the downstream jobs that the caller cannot edit."""
+    job = state.jobs.get(job_id)
+    downstream = state.jobs_after(job.name) if job is not None and state.level >= 4 else []
+    return tuple(it.id for it in downstream if not caller.may_job("edit", it.spec.tags))

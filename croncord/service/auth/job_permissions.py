@@ -1,0 +1,88 @@
+"""Permission checks for a job definition: its Unix user, its secrets and reserved nodes.
+
+Anyone who can edit a job can give it any tag, so a tag alone is no proof of access. What cannot be
+decided when the job is saved is stored in `JobRights`, and nodes enforce it when a run starts.
+"""
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job, JobRights, JobSpec
+from croncord.domain.runs.policy import matches
+from croncord.errors import FieldError, Invalid
+from croncord.service.auth.rbac import Caller, UserForbidden
+from croncord.service.lookup import may_use_secret
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+
+
+def require_definition(
+    cluster: StateClient, caller: Caller, spec: JobSpec, old: Job | None
+) -> JobRights:
+    """Return the rights of a definition that the caller saves or tests over `old`.
+
+    Raises Forbidden and Invalid.
+    """
+    state = cluster.state
+    caller.require_define(spec)
+    needs_own_user = not caller.is_granted_user(spec)
+    if needs_own_user:
+        _reject_daemon_user(cluster, caller, spec)
+    if tag := denied_reservation(state, caller, spec):
+        message = (
+            f"nodes are reserved for the tag {tag!r}, and your grants do not allow this job on "
+            "them; remove the tag or ask an admin for access"
+        )
+        raise Invalid([FieldError("tags", message)])
+    _require_secrets(state, caller, spec, old)
+    if state.level < 4:
+        return JobRights()
+    had = old.trusted_tags if old is not None else ()
+    foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))
+    return JobRights(needs_own_user=needs_own_user, foreign_tags=tuple(foreign))
+
+
+def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> str:
+    """Return a tag that opens reserved nodes to the job but not to the caller; empty if none does.
+
+    Join tokens count too, because an autoscaling group can be without nodes.
+    """
+    if not caller.grants:
+        return ""
+    reservations = {node.only_for for node in state.nodes.values()}
+    reservations |= {token.only_for for token in state.join_tokens.values()}
+    for only_for in sorted(reservations):
+        tags = tuple(tag for tag in spec.tags if tag in only_for)
+        if tags and not caller.may_define(replace(spec, tags=tags)):
+            return tags[0]
+    return ""
+
+
+def _reject_daemon_user(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
+    for report in cluster.node_reports():
+        node = cluster.state.nodes.get(report.vitals.name)
+        if report.vitals.daemon_user == spec.user and node and matches(spec.target, node):
+            message = (
+                f"{spec.user} is the daemon's user on node {node.name}, and no grant of "
+                f"{caller.name} names that user"
+            )
+            raise UserForbidden(
+                message,
+                hint="Set another `user`, or ask an admin to add this one to your grant's `run_as`.",
+            )
+
+
+def _require_secrets(state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None) -> None:
+    """Require the right to each secret that the job could not use before."""
+    for name in spec.secrets:
+        secret = state.secrets.get(name)
+        if secret is None or may_use_secret(caller, secret):
+            continue
+        if old is None or name not in old.spec.secrets:
+            # Same text as `wrong_secret`, so that it does not reveal that the secret exists.
+            raise Invalid([FieldError("secrets", f"no secret is named {name!r}")])
+        if not secret.is_for(old.trusted_tags):
+            message = (
+                f"the secret {name} is no longer available to this job; remove it or ask an admin "
+                "for access"
+            )
+            raise Invalid([FieldError("secrets", message)])

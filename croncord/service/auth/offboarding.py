@@ -1,0 +1,83 @@
+"""The API tokens, webhooks and ping URLs that a user or token created, for offboarding."""
+
+from collections import defaultdict
+
+from croncord.clock.pacing import paced
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import AddressPurpose, Token
+from croncord.features.webhooks.service import JobAddressService
+from croncord.service.auth.rbac import Caller
+from croncord.service.schemas import View
+from croncord.service.state_client import StateClient
+
+
+class CreatedToken(View, frozen=True, kw_only=True):
+    """An API token that has not expired."""
+
+    id: str
+    name: str
+    created_by: str
+
+
+class CreatedWebhook(View, frozen=True, kw_only=True):
+    """A working webhook (`purpose` is `start`) or ping URL (`purpose` is `report`)."""
+
+    id: str
+    name: str
+    job: str
+    purpose: AddressPurpose
+    created_by: str
+
+
+class CreatedCredentials(View, frozen=True, kw_only=True):
+    """The working credentials that a user or API token created, directly or through other tokens.
+
+    Tokens keep working when their creator is removed. Webhooks and ping URLs stop working with the
+    user or token in their `created_by`.
+    """
+
+    tokens: list[CreatedToken]
+    webhooks: list[CreatedWebhook]
+
+
+class CreatedCredentialsService:
+    """Follows `created_by` from a user or token."""
+
+    def __init__(
+        self, state_client: StateClient, addresses: JobAddressService, policy: SecurityPolicy
+    ) -> None:
+        self._state_client = state_client
+        self._addresses = addresses
+        self._policy = policy
+
+    async def of(self, caller: Caller, creator: str) -> CreatedCredentials:
+        """Return what `user:NAME` or `token:NAME` created, even if it no longer exists."""
+        caller.require("admin")
+        state = await self._state_client.read()
+        now = self._state_client.now()
+        tokens = _descendants(list(state.tokens.values()), creator)
+        creators = {creator, *(f"token:{token.name}" for token in tokens)}
+        webhooks = [
+            CreatedWebhook.of(address, job=job.name)
+            async for job_id, addresses in paced(list(state.addresses.items()))
+            for address in addresses
+            if address.created_by in creators
+            and (job := state.jobs.get(job_id)) is not None
+            and self._addresses.works(job, address)
+        ]
+        return CreatedCredentials(
+            tokens=[CreatedToken.of(it) for it in tokens if not self._policy.is_expired(it, now)],
+            webhooks=sorted(webhooks, key=lambda it: (it.job, it.name)),
+        )
+
+
+def _descendants(tokens: list[Token], creator: str) -> list[Token]:
+    """Return the tokens that a creator made, and the tokens that those made, by name."""
+    made_by: defaultdict[str, list[Token]] = defaultdict(list)
+    for token in tokens:
+        made_by[token.created_by].append(token)
+    found = made_by.pop(creator, [])
+    for token in found:  # the list grows while it is read
+        found.extend(made_by.pop(f"token:{token.name}", ()))
+    others = (token for token in found if f"token:{token.name}" != creator)
+    return sorted(others, key=lambda token: token.name)

@@ -1,0 +1,204 @@
+"""Who asks, and what a role, a grant and a scope allow: the one place that decides it.
+
+Three things narrow a caller. The *role* is for everything, unless there are *grants*: then jobs, with
+their runs and output, are reached by grants only, and what belongs to no job (nodes, the cluster,
+calendars) may be looked at. *Scopes* of a token take away from both. A job that no grant covers does
+not exist for the caller.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from functools import cached_property
+from types import MappingProxyType
+
+from croncord.domain.auth.credentials import Grant, Role, Scope
+from croncord.domain.model import JobSpec
+from croncord.errors import Forbidden
+from croncord.service.auth.sessions import Session
+
+_RANK = MappingProxyType({"viewer": 0, "operator": 1, "admin": 2})
+_GIVES = MappingProxyType(
+    {
+        "read": frozenset({"read"}),
+        "run": frozenset({"read", "run"}),
+        "approve": frozenset({"read", "approve"}),
+        "edit": frozenset({"read", "edit"}),
+        "admin": frozenset({"read", "run", "approve", "edit", "admin"}),
+    }
+)
+"""What each scope lets a token do."""
+_NEEDS: MappingProxyType[Scope, Role] = MappingProxyType(
+    {
+        "read": "viewer",
+        "run": "operator",
+        "approve": "operator",
+        "edit": "operator",
+        "admin": "admin",
+    }
+)
+"""The smallest role that each act takes."""
+_OPERATOR_SCOPES: tuple[Scope, ...] = ("run", "approve", "edit")
+_ACTS: MappingProxyType[Role, Scope] = MappingProxyType(
+    {"viewer": "read", "operator": "edit", "admin": "admin"}
+)
+"""What is done to things that belong to no job, by the role that it takes."""
+
+
+class UserForbidden(Forbidden):
+    """The caller's grants do not allow the job's Unix user."""
+
+
+@dataclass(frozen=True)
+class Caller:
+    """A caller whose identity was checked.
+
+    `name` tells the kind too: `user:ada`, `token:deploy`. `csrf` is what a browser must repeat with
+    each change; empty for callers that do not come with a cookie. `session` is what let them in: with
+    it `AccessService.confirm` looks again.
+    """
+
+    name: str
+    role: Role
+    address: str
+    csrf: str = ""
+    grants: tuple[Grant, ...] = ()
+    scopes: tuple[Scope, ...] = ()
+    session: Session | None = field(default=None, compare=False, repr=False)
+
+    @cached_property
+    def is_limited(self) -> bool:
+        """Whether there may be jobs that do not exist for the caller."""
+        return bool(self.grants) and not any(not grant.tags for grant in self.grants)
+
+    @cached_property
+    def readable_tags(self) -> frozenset[str]:
+        """The tags of which a job needs one to exist for a limited caller."""
+        tags = {tag for grant in self.grants for tag in grant.tags}
+        return frozenset(tag for tag in tags if self.may_job("read", [tag]))
+
+    @property
+    def has_admin_role(self) -> bool:
+        """Whether the caller is an admin, whatever its scopes allow."""
+        return self.role == "admin" and not self.grants
+
+    # What belongs to no job
+
+    def may(self, role: Role) -> bool:
+        """Whether the caller may do what takes that role and belongs to no job."""
+        own: Role = "viewer" if self.grants else self.role
+        return _RANK[own] >= _RANK[role] and self._is_in_scope(_ACTS[role])
+
+    def require(self, role: Role) -> None:
+        """Raise Forbidden unless the caller may do what takes that role and belongs to no job."""
+        if not self.may(role):
+            raise self._refused(role, _ACTS[role])
+
+    def require_scope(self, act: Scope) -> None:
+        """Raise Forbidden for a token whose scopes leave that out."""
+        if not self._is_in_scope(act):
+            raise self._refused(self.role, act)
+
+    # Jobs
+
+    def may_job(self, act: Scope, tags: Collection[str]) -> bool:
+        """Whether the caller may do that to a job with those tags."""
+        if not self._is_in_scope(act):
+            return False
+        rank = _RANK[_NEEDS[act]]
+        if not self.grants:
+            return _RANK[self.role] >= rank
+        return any(_RANK[grant.role] >= rank and grant.covers(tags) for grant in self.grants)
+
+    def may_some_job(self, act: Scope) -> bool:
+        """Whether there can be a job to which the caller may do that."""
+        roles: list[Role] = [grant.role for grant in self.grants] or [self.role]
+        best = max(_RANK[role] for role in roles)
+        return best >= _RANK[_NEEDS[act]] and self._is_in_scope(act)
+
+    def require_some_job(self, act: Scope) -> None:
+        """Raise Forbidden unless there can be a job to which the caller may do that."""
+        if not self.may_some_job(act):
+            raise self._refused(_NEEDS[act], act)
+
+    def require_job(self, act: Scope, tags: Collection[str]) -> None:
+        """Raise Forbidden unless the caller may do that to a job with those tags."""
+        self.require_some_job(act)
+        if not self.may_job(act, tags):
+            role = _NEEDS[act]
+            allowed = sorted(
+                {tag for grant in self.grants if grant.role == role for tag in grant.tags}
+            )
+            raise Forbidden(
+                f"this action requires the {role} role for jobs with the tags "
+                f"{', '.join(sorted(tags)) or '(none)'}; {self.name} has that role only for the "
+                f"tags {', '.join(allowed)}",
+                hint="Ask an admin for access, or add one of these tags to the job: "
+                f"{', '.join(allowed)}.",
+            )
+
+    def may_define(self, spec: JobSpec) -> bool:
+        """Whether the caller may say what a job like that runs: as its user, on its nodes."""
+        return self.may_job("edit", spec.tags) and (
+            not self.grants
+            or any(grant.lets_run(spec.user, spec.target.labels) for grant in self._editing(spec))
+        )
+
+    def is_granted_user(self, spec: JobSpec) -> bool:
+        """Whether the caller may define that job even if its user is the daemon's user."""
+        return self.may_job("edit", spec.tags) and (
+            not self.grants
+            or any(
+                grant.names_user(spec.user) and grant.lets_run(spec.user, spec.target.labels)
+                for grant in self._editing(spec)
+            )
+        )
+
+    def require_define(self, spec: JobSpec) -> None:
+        """Raise Forbidden unless the caller may say what a job like that runs."""
+        self.require_job("edit", spec.tags)
+        if not self.may_define(spec):
+            allowed = "; or ".join(grant.words() for grant in self._editing(spec))
+            is_user_allowed = any(grant.allows_user(spec.user) for grant in self._editing(spec))
+            raise (Forbidden if is_user_allowed else UserForbidden)(
+                f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
+                f"{_nodes_words(spec)}; {self.name} has only these grants: {allowed}",
+                hint="Set the job's `user` and `target.labels` to values that your grants allow, "
+                "or ask an admin for access. Root and the daemon's user require a grant that names "
+                "them in `run_as`; a job without `user` requires `*` there.",
+            )
+
+    def _editing(self, spec: JobSpec) -> list[Grant]:
+        return [it for it in self.grants if it.role == "operator" and it.covers(spec.tags)]
+
+    def require_some(self, role: Role) -> None:
+        """Raise Forbidden unless something that takes that role may be done: the door's first look.
+
+        The service checks what exactly.
+        """
+        if role == "operator":
+            if not (self.may(role) or any(map(self.may_some_job, _OPERATOR_SCOPES))):
+                raise self._refused(role, "edit")
+        else:
+            self.require(role)
+
+    def _is_in_scope(self, act: Scope) -> bool:
+        return not self.scopes or any(act in _GIVES[scope] for scope in self.scopes)
+
+    def _refused(self, role: Role, act: Scope) -> Forbidden:
+        if not self._is_in_scope(act):
+            return Forbidden(
+                f"this action requires the {act} scope; {self.name} has only these scopes: "
+                f"{', '.join(self.scopes)}",
+                hint="Use a token with that scope.",
+            )
+        article = "a" if role == "viewer" else "an"
+        own = "has access to specific jobs only" if self.grants else f"has the {self.role} role"
+        return Forbidden(
+            f"this action requires the {role} role; {self.name} {own}",
+            hint=f"Sign in as {article} {role}, or ask an admin for the role.",
+        )
+
+
+def _nodes_words(spec: JobSpec) -> str:
+    labels = ", ".join(f"{key}={value}" for key, value in spec.target.labels.items())
+    return f"nodes labeled {labels}" if labels else "any node"

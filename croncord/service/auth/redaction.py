@@ -1,0 +1,141 @@
+"""What a limited caller is told where a job, a run or a refusal would name jobs that they do not see."""
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+import msgspec
+
+from croncord.domain.model import Dependency, Job, JobSpec, join_names
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
+from croncord.errors import Conflict, FieldError, Invalid
+from croncord.protocol.ports import Ledger
+from croncord.service.auth.dependency_permissions import suspended_by_deletion
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import sees, sees_job_id
+from croncord.state.dependents import circle
+from croncord.state.state import ClusterState
+from croncord.state.upstream_runs import upstream_ids
+
+_HIDDEN = "a job that you cannot access"
+_HIDDEN_INPUTS = (
+    "inputs from an upstream run are missing. You cannot access that run, or it was deleted. "
+    "Ask an admin for details."
+)
+_RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
+
+
+def job_in_reach(state: ClusterState, caller: Caller, job: Job) -> Job:
+    """Return the job without those that it runs after and the caller does not see.
+
+    An old version may name one that is gone: nothing says any more whose it was.
+    """
+    hidden = _hidden_upstream(state, caller, job)
+    if not hidden:
+        return job
+    after = tuple(entry for entry in job.spec.after if entry not in hidden)
+    return msgspec.structs.replace(job, spec=msgspec.structs.replace(job.spec, after=after))
+
+
+def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old: Job) -> JobSpec:
+    """Return the definition with the dependencies that the caller cannot see, unless suspended."""
+    hidden = _hidden_upstream(state, caller, old)
+    after = (*spec.after, *(entry for entry in hidden if entry not in spec.after))
+    dropped = [entry for entry in hidden if entry.job in old.rights.suspended]
+    return msgspec.structs.replace(spec, after=tuple(it for it in after if it not in dropped))
+
+
+def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dependency, ...]:
+    if not caller.is_limited:
+        return ()
+    upstream = ((entry, state.job_named(entry.job)) for entry in job.spec.after)
+    return tuple(entry for entry, found in upstream if found is None or not sees(caller, found))
+
+
+def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
+    """Return the run without those that started it or held its locks and that the caller does not see."""
+    if not caller.is_limited:
+        return run
+    upstream, detail = run.upstream, run.detail
+    if run.reason is Reason.LOCK_HELD:
+        detail = text_in_reach(state, ledger, caller, detail)
+    if upstream and not _sees_run(state, ledger, caller, upstream):
+        detail = "" if detail.startswith(f"run {upstream} of ") else detail
+        upstream = ""
+    joined = tuple(each for each in run.joined if _sees_run(state, ledger, caller, each))
+    is_about_upstream = run.reason is Reason.START_FAILED and "upstream" in detail
+    if is_about_upstream and not all(
+        _sees_run(state, ledger, caller, it) for it in upstream_ids(run)
+    ):
+        detail = _HIDDEN_INPUTS
+    flow = run.flow if run.flow and _sees_run(state, ledger, caller, run.flow) else ""
+    return msgspec.structs.replace(run, upstream=upstream, joined=joined, flow=flow, detail=detail)
+
+
+def text_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, text: str) -> str:
+    """Return a sentence without the ids of runs that the caller does not see."""
+
+    def told(found: re.Match[str]) -> str:
+        seen = _sees_run(state, ledger, caller, found[1])
+        return found[0] if seen else f"a run of {_HIDDEN}"
+
+    return _RUN.sub(told, text) if caller.is_limited else text
+
+
+def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) -> bool:
+    run = state.run(run_id) or ledger.get(run_id)
+    return run is not None and sees_job_id(state, caller, run.job_id)
+
+
+@contextmanager
+def refused_in_reach(
+    state: ClusterState, caller: Caller, job_id: str, spec: JobSpec | None = None
+) -> Iterator[None]:
+    """Say what refuses a change of a job, or with no `spec` its deletion, by jobs in reach only."""
+    old = state.jobs.get(job_id)
+    try:
+        yield
+    except Conflict as error:
+        taken = spec is not None and state.job_named(spec.name) not in (None, old)
+        after = _blocking(state, caller, old) if old is not None else []
+        if (
+            type(error) is not Conflict
+            or not caller.is_limited
+            or old is None
+            or taken
+            or not after
+        ):
+            raise
+        raise _needed(caller, old, after) from None
+    except Invalid as error:
+        if not caller.is_limited or spec is None or [it.field for it in error.errors] != ["after"]:
+            raise
+        former = old.name if old is not None and state.level >= 4 else ""
+        found = (state.job_named(name) for name in circle(state, job_id, spec, former))
+        names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
+        message = f"would create a dependency cycle: {' after '.join(names)}"
+        raise Invalid([FieldError("after", message)]) from None
+
+
+def _blocking(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
+    """Return the downstream jobs that prevent the caller from deleting a job."""
+    ignored = set(suspended_by_deletion(state, caller, job.id))
+    return [it for it in state.jobs_after(job.name) if it.id not in ignored]
+
+
+def _name(caller: Caller, job: Job | None) -> str:
+    return job.name if job is not None and sees(caller, job) else _HIDDEN
+
+
+def _needed(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
+    """Refuse to delete or rename what others run after, naming those in reach."""
+    seen = [user.name for user in after if sees(caller, user)]
+    if not seen:
+        return Conflict(
+            f"{_HIDDEN} depends on {job.name!r}", hint="Ask an admin to remove the dependency."
+        )
+    return Conflict(
+        f"{join_names(seen)} {'depends' if len(seen) == 1 else 'depend'} on {job.name!r}",
+        hint="Edit or delete the downstream jobs first.",
+    )

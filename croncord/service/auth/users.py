@@ -1,0 +1,362 @@
+"""Who may be let in: users with passwords, tokens for programs; their roles, grants and scopes."""
+
+import hashlib
+import secrets
+from datetime import datetime, timedelta
+from itertools import chain, count
+
+import msgspec
+
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import Grants, Role, Scope, Scopes, Token, User
+from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import look_alike_errors, name_errors
+from croncord.domain.model import Label, Name, Value
+from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
+from croncord.service.auth.passwords import hash_password
+from croncord.service.auth.rbac import Caller
+from croncord.service.paging import page
+from croncord.service.schemas import Json, iso
+from croncord.service.state_client import StateClient
+from croncord.state.access_commands import (
+    EndAllSessions,
+    EndSessions,
+    PutToken,
+    PutUser,
+    RemoveUser,
+    RevokeToken,
+    RotateToken,
+)
+
+NODES_TOKEN = "admin"  # noqa: S105  # a name
+"""What the token is called that the nodes' own files hold."""
+PREFIX_CHARACTERS = 4
+_CLIENT_CLOCK_SKEW = timedelta(hours=1)
+"""Clients compute `expires_at` with their own clock."""
+_TOKEN_MARK = "croncord_"  # noqa: S105  # what tokens begin with, so that scanners find them
+
+
+class NewToken(Value, frozen=True, kw_only=True):
+    """Request to create an API token."""
+
+    name: Label
+    role: Role | None = None
+    """If left out, the smallest that fills the scopes: `viewer` without any. Beside grants it must be."""
+    grants: Grants | None = None
+    scopes: Scopes = ()
+    expires_at: datetime | None = None
+
+
+class NewUser(Value, frozen=True, kw_only=True):
+    """Request to create a user who signs in with a password."""
+
+    name: Name
+    role: Role | None = None
+    """`viewer` if left out; beside grants it must be."""
+    grants: Grants | None = None
+    password: str
+
+
+class UserChange(Value, frozen=True, kw_only=True):
+    """Changes to a user.
+
+    Omitted fields are not changed. `grants` replaces the whole list of grants. To apply a role to
+    all jobs, send `role` together with an empty `grants` list.
+    """
+
+    role: Role | None = None
+    grants: Grants | None = None
+    password: str | None = None
+
+
+class PeopleService:
+    """Keeps tokens and users."""
+
+    def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:
+        self._state_client = state_client
+        self._policy = policy
+
+    # Tokens
+
+    async def create_token(self, caller: Caller, fields: Json) -> Json:
+        """Create an API token; its secret is in this answer and nowhere else."""
+        caller.require("admin")
+        wanted = read_fields(NewToken, fields)
+        if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
+            raise Invalid(errors)
+        _refuse_empty_tags(fields, wanted.grants)
+        grants = wanted.grants or ()
+        does: Role = "operator" if {"run", "approve", "edit"} & {*wanted.scopes} else "viewer"
+        role = role_with(wanted.role, wanted.grants, otherwise=does)
+        _check_scopes(role, grants, wanted.scopes)
+        secret, token_id = new_secret(), secrets.token_hex(6)
+
+        def command(at: datetime) -> PutToken:
+            if wanted.expires_at is not None and wanted.expires_at <= at:
+                raise Invalid([FieldError("expires_at", "must be in the future")])
+            self._check_max_age(wanted.expires_at, at)
+            token = Token(
+                id=token_id,
+                name=self._free_name(wanted.name),
+                role=role,
+                sha256=sha256(secret),
+                created_at=at,
+                created_by=caller.name,
+                expires_at=wanted.expires_at,
+                grants=grants,
+                scopes=wanted.scopes,
+                prefix=_prefix(secret),
+            )
+            return PutToken(at=at, by=caller.name, token=token)
+
+        token: Token = await self._state_client.propose(command, draws_secret=True)
+        return self._token_json(token) | {"token": secret}
+
+    def _check_max_age(self, expires_at: datetime | None, now: datetime) -> None:
+        latest = self._policy.latest_expiry(now + _CLIENT_CLOCK_SKEW)
+        if expires_at is not None and latest is not None and expires_at > latest:
+            message = (
+                f"must be within {self._policy.token_max_age_days} days, the maximum age of API "
+                "tokens (token_max_age_days)"
+            )
+            raise Invalid([FieldError("expires_at", message)])
+
+    def _token_json(self, token: Token) -> Json:
+        return _token_json(token, self._policy.expiry_of(token))
+
+    def _free_name(self, name: str) -> str:
+        """Return the name, numbered if another token has it: the audit trail tells them apart."""
+        taken = {token.name for token in self._state_client.state.tokens.values()} | {NODES_TOKEN}
+        numbered = (f"{name[:120]} ({number})" for number in count(2))
+        return next(free for free in chain([name], numbered) if free not in taken)
+
+    async def rotate_token(self, caller: Caller, token_id: str) -> Json:
+        """Give a token a new secret, told in this answer only; the old one is worthless at once."""
+        caller.require("admin")
+        secret = new_secret()
+        token: Token = await self._state_client.propose(
+            lambda at: RotateToken(
+                at=at,
+                by=caller.name,
+                token_id=token_id,
+                sha256=sha256(secret),
+                prefix=_prefix(secret),
+            ),
+            draws_secret=True,
+        )
+        return self._token_json(token) | {"token": secret}
+
+    async def tokens(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
+        """Return a page of tokens by name, without their secrets."""
+        caller.require("admin")
+        agreed = await self._state_client.read()
+        found = agreed.tokens.copy_entries().values()
+        entries = ((token.name, token.id, token) for token in found)
+        shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
+        items = [self._token_json(token) for token in shown]
+        return {"items": items, "next_cursor": next_cursor, "total": len(found)}
+
+    async def revoke_token(self, caller: Caller, token_id: str) -> None:
+        """Remove a token by id. Raises NotFound."""
+        caller.require("admin")
+        await self._state_client.propose(
+            lambda at: RevokeToken(at=at, by=caller.name, token_id=token_id)
+        )
+
+    # Users
+
+    async def create_user(self, caller: Caller, fields: Json) -> Json:
+        """Create somebody who signs in with a password. Raises Conflict when the name is taken."""
+        caller.require("admin")
+        user = await self.new_user(fields)
+        await self._state_client.propose(
+            lambda at: PutUser(at=at, by=caller.name, user=user, expect_new=True)
+        )
+        return _user_json(user)
+
+    async def change_user(self, caller: Caller, name: str, fields: Json) -> Json:
+        """Change role, grants or password of a user; a new password ends their sessions.
+
+        Raises NotFound, Invalid; Conflict for who signs in with an identity provider.
+        """
+        caller.require("admin")
+        change = read_fields(UserChange, fields)
+        digest = None if change.password is None else await hash_password(change.password)
+        user = (await self._state_client.read()).users.get(name)
+        if user is None:
+            raise NotFound(
+                f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
+            )
+        if user.account is not None:
+            raise Conflict(
+                f"cannot change {name}: the user's access is managed by the identity provider "
+                f"{user.account.issuer}",
+                hint="Change the user's groups in the identity provider. The change applies at "
+                "their next sign-in.",
+            )
+        _refuse_empty_tags(fields, change.grants, has=user.grants)
+        grants = user.grants or None if change.grants is None else change.grants
+        changed = msgspec.structs.replace(
+            user,
+            role=role_with(change.role, grants, otherwise=user.role),
+            grants=grants or (),
+            password=user.password if digest is None else digest,
+        )
+        await self._state_client.propose(
+            lambda at: PutUser(at=at, by=caller.name, user=changed, must_exist=True)
+        )
+        return _user_json(changed)
+
+    async def users(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
+        """Return a page of users by name."""
+        caller.require("admin")
+        agreed = await self._state_client.read()
+        found = agreed.users.copy_entries().values()
+        entries = ((user.name, user.name, user) for user in found)
+        shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
+        items = [_user_json(user) for user in shown]
+        return {"items": items, "next_cursor": next_cursor, "total": len(found)}
+
+    def require_passwords(self) -> None:
+        """Raise Forbidden if password sign-in is turned off."""
+        if not self._policy.password_sign_in:
+            raise Forbidden(
+                "password sign-in is turned off (password_sign_in = false)",
+                hint="Sign in with single sign-on or an API token. On a member, the file "
+                "admin.token in the data directory contains an admin token.",
+            )
+
+    def has_password(self, caller: Caller) -> bool:
+        """Whether the caller is a person who signs in with a password, by this node's own copy."""
+        kind, _, name = caller.name.partition(":")
+        user = self._state_client.state.users.get(name)
+        return kind == "user" and user is not None and user.account is None
+
+    async def remove_user(self, caller: Caller, name: str) -> None:
+        """Remove a user; their sessions end. Raises NotFound."""
+        caller.require("admin")
+        await self._state_client.propose(lambda at: RemoveUser(at=at, by=caller.name, name=name))
+
+    async def end_sessions(self, caller: Caller, name: str) -> None:
+        """End all sessions of a user, in every browser; anybody may end their own. NotFound."""
+        if caller.name != f"user:{name}":
+            caller.require("admin")
+        await self._state_client.propose(lambda at: EndSessions(at=at, by=caller.name, name=name))
+
+    async def end_all_sessions(self, caller: Caller) -> None:
+        """End all sessions and one-time links there are: everybody's, also the caller's."""
+        caller.require("admin")
+        key = secrets.token_bytes(32)
+        await self._state_client.propose(
+            lambda at: EndAllSessions(at=at, by=caller.name, session_key=key), draws_secret=True
+        )
+
+    async def new_user(self, fields: Json) -> User:
+        """Return the user of these fields, with the password's digest. Raises Invalid."""
+        self.require_passwords()
+        wanted = read_fields(NewUser, fields)
+        if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
+            raise Invalid(errors)
+        _refuse_empty_tags(fields, wanted.grants)
+        return User(
+            name=wanted.name,
+            role=role_with(wanted.role, wanted.grants),
+            grants=wanted.grants or (),
+            password=await hash_password(wanted.password),
+            created_at=self._state_client.now(),
+        )
+
+
+def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "viewer") -> Role:
+    """Return the role to keep beside these grants; `otherwise` where neither is given.
+
+    Raises Invalid for a role that contradicts them, and for an empty list alone: whoever works grants
+    out of a list of teams means nothing by it, and not everything.
+    """
+    if grants is None:
+        return role or otherwise
+    if not grants:
+        if role is None:
+            message = (
+                "an empty list would give no access; either omit `grants`, or set `role` to give "
+                "that role for all jobs"
+            )
+            raise Invalid([FieldError("grants", message)])
+        return role
+    if any(it.role == "viewer" and (it.run_as or it.run_on) for it in grants):
+        message = (
+            "`run_as` and `run_on` apply only to operator grants, because a viewer cannot run jobs"
+        )
+        raise Invalid([FieldError("grants", message)])
+    if role not in (None, "viewer"):
+        message = "must be omitted when grants are set, because each grant has its own role"
+        raise Invalid([FieldError("role", message)])
+    return "viewer"
+
+
+def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) -> None:
+    """Raise Invalid for a grant whose list of tags was given and is empty, unless the person has it.
+
+    It would be for all jobs, and may have been worked out from a list of teams.
+    """
+    for said, grant in zip(fields.get("grants") or (), grants or (), strict=True):
+        if "tags" in said and not grant.tags and grant not in has:
+            message = "an empty list matches no jobs; omit the list to match all jobs"
+            raise Invalid([FieldError("grants.tags", message)])
+
+
+def new_secret() -> str:
+    """Return a new token's secret."""
+    return _TOKEN_MARK + secrets.token_urlsafe(32)
+
+
+def sha256(secret: str) -> str:
+    """Return the digest under which a secret is known."""
+    return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
+
+
+def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
+    """Refuse scopes that the role can never fill: somebody would wonder why nothing works."""
+    is_operator = role != "viewer" or any(grant.role == "operator" for grant in grants)
+    has: dict[Scope, bool] = {
+        "read": True,
+        "run": is_operator,
+        "approve": is_operator,
+        "edit": is_operator,
+        "admin": role == "admin",
+    }
+    wrong = [scope for scope in scopes if not has[scope]]
+    if wrong:
+        needed = "admin" if wrong[0] == "admin" else "operator"
+        raise Invalid([FieldError("scopes", f"the {wrong[0]} scope requires the {needed} role")])
+
+
+def _prefix(secret: str) -> str:
+    return secret[: len(_TOKEN_MARK) + PREFIX_CHARACTERS]
+
+
+def _token_json(token: Token, expires_at: datetime | None) -> Json:
+    return {
+        "id": token.id,
+        "name": token.name,
+        "prefix": token.prefix,
+        "role": token.role,
+        "grants": write_fields(token.grants),
+        "scopes": list(token.scopes),
+        "created_at": iso_utc(token.created_at),
+        "created_by": token.created_by,
+        "expires_at": iso(expires_at),
+        "rotated_at": iso(token.rotated_at),
+        "last_used_on": token.last_used_on or None,
+    }
+
+
+def _user_json(user: User) -> Json:
+    return {
+        "name": user.name,
+        "role": user.role,
+        "grants": write_fields(user.grants),
+        "created_at": iso_utc(user.created_at),
+        "provider": user.account.issuer if user.account else None,
+    }

@@ -1,0 +1,68 @@
+"""Permission checks for the variables and parameters that a caller passes to a run.
+
+A variable can be code (`BASH_ENV`, `LD_PRELOAD`) or send a secret elsewhere (`DB_HOST`). A caller who
+could not save the job's script therefore sets only the inputs that the job offers.
+"""
+
+from collections.abc import Collection, Mapping
+
+from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
+from croncord.domain.model import Job, JobSpec, Origin, join_names
+from croncord.errors import Forbidden
+from croncord.features.webhooks.repository_events import EVENT_VARIABLES
+from croncord.service.auth.job_permissions import denied_reservation
+from croncord.service.auth.rbac import Caller
+from croncord.state.state import ClusterState
+
+
+def settable_variables(state: ClusterState, caller: Caller, spec: JobSpec) -> Collection[str]:
+    """Return the variables of the job's `environment` that the caller may override."""
+    if _may_set_all(state, caller, spec):
+        return spec.environment.keys()
+    if spec.parameters or spec.origin != Origin():
+        return ()
+    return {name for name in spec.environment if not can_run_code(name)}
+
+
+def require_variables(
+    state: ClusterState,
+    caller: Caller,
+    job: Job,
+    environment: Mapping[str, str],
+    *parameters: Mapping[str, object] | None,
+) -> None:
+    """Raise Forbidden for variables and parameters that only an editor of the job may set.
+
+    `parameters` hold values or files. Event variables are allowed, because a caller who can start
+    the job can also create a GitHub webhook.
+    """
+    spec = job.spec
+    declared = {parameter.name for parameter in spec.parameters}
+    given = [item for each in parameters if each for item in each.items()]
+    # Unknown parameters are left to validation, which lists the known ones.
+    values = [*environment.items(), *(item for item in given if item[0] in declared)]
+    if not values or _may_set_all(state, caller, spec):
+        return
+    allowed = {*settable_variables(state, caller, spec), *EVENT_VARIABLES}
+    allowed |= {it.name for it in spec.parameters if not accepts_code(it)}
+    presets = {name: [value] for name, value in spec.environment.items()}
+    presets |= {it.name: [it.usual_value, *it.by_schedule.values()] for it in spec.parameters}
+    denied = {
+        name for name, it in values if name not in allowed and it not in presets.get(name, ())
+    }
+    if code := [name for name in denied if can_run_code(name)]:
+        raise Forbidden(
+            f"cannot set {join_names(code)}: such a variable can run other code, and {caller.name} "
+            f"is not allowed to define what {job.name!r} runs",
+            hint="Ask an editor of the job to declare it as a parameter with choices or a pattern.",
+        )
+    if denied:
+        raise Forbidden(
+            f"cannot set {join_names(denied)}: {caller.name} can set only the parameters of "
+            f"{job.name!r}",
+            hint="Ask an editor of the job to declare these variables as parameters.",
+        )
+
+
+def _may_set_all(state: ClusterState, caller: Caller, spec: JobSpec) -> bool:
+    return caller.is_granted_user(spec) and not denied_reservation(state, caller, spec)

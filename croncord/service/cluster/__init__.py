@@ -1,0 +1,1 @@
+"""Operations on the cluster, its members and its workers."""

@@ -1,0 +1,280 @@
+"""Admits new nodes that prove a join token or the cluster secret."""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from croncord import __version__
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.validation import name_errors
+from croncord.domain.model import Node, NodeRole
+from croncord.domain.runs.record import milliseconds
+from croncord.errors import (
+    ConfigError,
+    Conflict,
+    FieldError,
+    Forbidden,
+    Invalid,
+    Unauthenticated,
+)
+from croncord.net.addresses import is_loopback, is_wildcard, split_address
+from croncord.protocol.join import Invitations, JoinAnswer, JoinRequest, OpenedRequest
+from croncord.protocol.worker import OwnKey
+from croncord.service.cluster.worker_keys import WorkerKeys
+from croncord.service.state_client import StateClient
+from croncord.state.commands import AdmitNode, DrainNode
+from croncord.state.worker_orders import members_of
+from croncord.state.workers_apply import identity_of
+
+REQUEST_WINDOW_SECONDS: Final = 300
+"""How far off the clock of a machine that joins by the cluster secret may be."""
+_NEW_TOKEN = "Create a new join token on a cluster member: croncord cluster join-token"  # noqa: S105 - a hint
+_ADDRESS_CHARACTERS_MAX = 300
+
+
+def inviting(invitations: Invitations | None) -> Invitations:
+    """Return the port. Raises Forbidden on a node without a cluster secret."""
+    if invitations is None:
+        raise Forbidden(
+            "this node has no cluster secret, so other nodes cannot join it",
+            hint="Start this node with --secret-file.",
+        )
+    return invitations
+
+
+class AdmissionService:
+    """Answers join requests."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        invitations: Invitations | None,
+        keys: WorkerKeys | None,
+        authority: Callable[[], str],
+        ca_with_key: str,
+    ) -> None:
+        """Take the ports. `authority` returns the CA certificate of a cluster that requires TLS.
+
+        `ca_with_key` is empty unless this node has automatic TLS.
+        """
+        self._ca_with_key = ca_with_key
+        self._state_client = state_client
+        self._invitations = invitations
+        self._keys = keys
+        self._authority = authority
+
+    async def admit(self, body: bytes) -> bytes:
+        """Let a machine in that proves itself; the answer is for it alone.
+
+        Raises Unauthenticated, Conflict, Invalid, NoLeader.
+        """
+        invitations = inviting(self._invitations)
+        await self._state_client.replica.barrier()
+        tokens = self._state_client.state.join_tokens
+
+        def key_of(token_id: str) -> str | None:
+            token = tokens.get(token_id)
+            return token.key if token else None
+
+        opened = self._with_role_of_token(invitations.open(body, key_of))
+        self._check_age(opened)
+        self._check_role(opened)
+        self._check(opened.request)
+        wanted = opened.request
+        old = self._state_client.state.nodes.get(wanted.name)
+        keys = self._keys if self._gets_key(wanted) else None
+        assert keys or not self._gets_key(wanted), "a node with a cluster secret has a vault"
+        try:
+            role: NodeRole = await self._state_client.propose(
+                lambda at: AdmitNode(
+                    at=at,
+                    by=f"join:{opened.token_id or 'secret'}",
+                    name=wanted.name,
+                    http=wanted.http,
+                    raft=wanted.raft,
+                    role=wanted.role,
+                    token_id=opened.token_id,
+                    request_sha256=opened.sha256,
+                    key=keys.generate(wanted.name) if keys else None,
+                )
+            )
+        except Forbidden as refusal:
+            hint = _NEW_TOKEN + (" --role worker" if wanted.role == "worker" else "")
+            if old is not None:
+                hint += f" --name {wanted.name}"
+            if not opened.token_id:
+                hint += (
+                    ". Start the worker without --secret-file, which takes precedence over a token."
+                )
+            raise Forbidden(refusal.message, hint=hint) from None
+        except Conflict as refusal:
+            raise Conflict(
+                refusal.message,
+                hint="Start the new node with a different --name, or stop and remove the old "
+                "node first.",
+            ) from None
+        if old is not None and old.draining:
+            await self._state_client.propose(
+                lambda at: DrainNode(at=at, by=f"node:{old.name}", name=old.name, draining=True)
+            )
+        state = self._state_client.state
+        nodes = [state.nodes[name] for name in sorted(members_of(state))]
+        others = [node for node in nodes if node.name != wanted.name and not node.joining]
+        token = tokens.get(opened.token_id)
+        answer = JoinAnswer(
+            cluster_id=self._state_client.state.cluster_id,
+            role=role,
+            members={node.name: node.raft for node in others},
+            urls=tuple(node.http for node in others),
+            certificate_authority=self._authority(),
+            worker_key=self._first_key(keys, opened) if keys else None,
+            ca_with_key=self._ca_with_key if wanted.tls_auto and role != "worker" else "",
+            is_ephemeral=token is not None and token.ephemeral_seconds > 0,
+        )
+        return invitations.seal(opened, answer)
+
+    def _with_role_of_token(self, opened: OpenedRequest) -> OpenedRequest:
+        token = self._state_client.state.join_tokens.get(opened.token_id)
+        if token is None or token.role != "worker" or not opened.request.accepts_worker_role:
+            return opened
+        as_worker = msgspec.structs.replace(opened.request, role="worker", http="", raft="")
+        return msgspec.structs.replace(opened, request=as_worker)
+
+    def _gets_key(self, request: JoinRequest) -> bool:
+        return request.role == "worker" and self._state_client.state.level >= 4
+
+    def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
+        """Return the key that was issued for this very request, which may be a repetition."""
+        name = opened.request.name
+        identity = identity_of(self._state_client.state, name)
+        if identity.current is None or identity.join_request != opened.sha256:
+            raise Forbidden("the join request was already used", hint=_NEW_TOKEN)
+        return keys.decrypt(name, identity.current)
+
+    def _check_age(self, opened: OpenedRequest) -> None:
+        token = self._state_client.state.join_tokens.get(opened.token_id)
+        now = self._state_client.now()
+        if token is not None and token.expires_at <= now:
+            raise Unauthenticated(
+                f"the join token expired on {iso_utc(token.expires_at)}",
+                hint=_NEW_TOKEN,
+            )
+        if token is None and abs(opened.at_ms - milliseconds(now)) > REQUEST_WINDOW_SECONDS * 1000:
+            raise Unauthenticated(
+                "the new node's clock differs from the cluster's by more than "
+                f"{REQUEST_WINDOW_SECONDS} seconds",
+                hint="Correct the clock on the new node, then start the node again.",
+            )
+
+    def _check_role(self, opened: OpenedRequest) -> None:
+        """Refuse a worker with the token of a member, and the other way round."""
+        token = self._state_client.state.join_tokens.get(opened.token_id)
+        role = "auto" if token is None else token.role
+        is_worker = opened.request.role == "worker"
+        if role != "auto" and is_worker != (role == "worker"):
+            raise Forbidden(
+                f"the join token is only valid for the {role} role",
+                hint="Start the node without --role."
+                if is_worker
+                else "Start the node with --role worker, or create a join token for a member.",
+            )
+
+    def _check(self, request: JoinRequest) -> None:
+        """Refuse what could not work: names and addresses that nobody could use."""
+        errors = list(name_errors(request.name))
+        is_worker = request.role == "worker"
+        errors += () if is_worker else _address_errors(request)
+        if request.tls_auto and not is_worker and not self._ca_with_key:
+            errors.append(
+                FieldError(
+                    "tls_auto",
+                    "this cluster does not issue certificates automatically; join without "
+                    "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS",
+                )
+            )
+        if self._authority() and not (
+            request.has_certificate or self._gets_key(request)
+            if is_worker
+            else request.http.startswith("https:")
+        ):
+            whose = f"--name {request.name} --host {host_of('http', request.http) or request.name}"
+            remedy = (
+                "join with the whole token, and add --tls-auto if you use `croncord serve`"
+                if self._ca_with_key and not is_worker
+                else f"create a certificate with `croncord cluster init-tls {whose}` on the host "
+                "that has the CA, then start the node with --tls-cert and --tls-key"
+            )
+            errors.append(FieldError("http", f"this cluster requires TLS; {remedy}"))
+        state = self._state_client.state
+        if request.level < state.level:
+            raise Forbidden(
+                f"{request.name} runs CronCord {request.version}, which does not support cluster "
+                f"feature level {state.level}",
+                hint=f"Install CronCord {__version__} on {request.name}, then start the node "
+                "again.",
+            )
+        others = [state.nodes[name] for name in members_of(state) if name != request.name]
+        if not errors and not is_worker:
+            errors += _reach_errors(request, others)
+        if errors:
+            raise Invalid(errors)
+        status = self._state_client.replica.status()
+        if request.name in status.members and request.name not in state.nodes:
+            raise Conflict(
+                f"{request.name} is still being removed",
+                hint="Start the node again in a few seconds.",
+            )
+        taken = next((n.name for n in others if n.raft == request.raft and not is_worker), None)
+        if taken is not None:
+            raise Conflict(
+                f"the Raft address {request.raft} is already used by {taken}",
+                hint=f"Start the new node with a different --raft address, or remove {taken} "
+                "first.",
+            )
+
+
+def _address_errors(request: JoinRequest) -> Iterable[FieldError]:
+    for field, text in (("http", request.http), ("raft", request.raft)):
+        host = host_of(field, text)
+        if len(text) > _ADDRESS_CHARACTERS_MAX or not host:
+            yield FieldError(field, f"{text[:80]!r} is not a valid address")
+        elif is_wildcard(host):
+            yield FieldError(
+                field,
+                f"other nodes cannot connect to the wildcard address {text}; set "
+                f"--advertise-{field}",
+            )
+
+
+def host_of(field: str, text: str) -> str:
+    """Return the host of an `http` or `raft` address; empty if it is invalid."""
+    try:
+        if field == "http":
+            return urlsplit(text).hostname or ""
+        return split_address(text, field)[0]
+    except (ValueError, ConfigError):
+        return ""
+
+
+def _reach_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldError]:
+    """Refuse to mix nodes that only their own machine can reach with others."""
+    for field in ("http", "raft"):
+        mine = is_loopback(host_of(field, getattr(request, field)))
+        for node in others:
+            theirs = is_loopback(host_of(field, getattr(node, field)))
+            if mine and not theirs:
+                yield FieldError(
+                    field,
+                    f"{getattr(request, field)} is not reachable from {node.name}; start the new "
+                    f"node with --{field} set to an address that other hosts can reach",
+                )
+                break
+            if theirs and not mine:
+                yield FieldError(
+                    field,
+                    f"{node.name} listens on the loopback address {getattr(node, field)}; restart "
+                    f"{node.name} with --{field} set to an address that other hosts can reach",
+                )
+                break

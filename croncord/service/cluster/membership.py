@@ -1,0 +1,107 @@
+"""Removal of nodes from the cluster, and a member's change to a worker."""
+
+import asyncio
+from datetime import datetime
+from typing import Final
+
+import msgspec
+
+from croncord.errors import (
+    Conflict,
+    NotFound,
+    NotReady,
+)
+from croncord.service.auth.rbac import Caller
+from croncord.service.state_client import StateClient
+from croncord.state.commands import PutNode, RemoveNode
+from croncord.state.worker_orders import is_worker
+
+_REMOVE_SECONDS: Final = 10.0
+_LOOK_SECONDS: Final = 0.05
+
+
+class MembershipService:
+    """Removes nodes, and turns this member into a worker."""
+
+    def __init__(self, state_client: StateClient, name: str) -> None:
+        self._state_client = state_client
+        self._name = name
+
+    async def remove(
+        self, caller: Caller, name: str, *, force: bool = False, revoke_token: bool = False
+    ) -> None:
+        """Take a node out of the cluster for good; returns when it counts nowhere any more.
+
+        Raises NotFound, Conflict when it has runs in hand or the others would be no majority, and
+        NotReady when it is agreed and not in effect yet.
+        """
+        caller.require("admin")
+        agreed = await self._state_client.read()
+        replica = self._state_client.replica
+        if name not in agreed.nodes and name not in replica.status().members:
+            hint = "List nodes with `croncord node list`."
+            if any(removed.name == name for removed in agreed.removed.values()):
+                hint = (
+                    "It has already left the cluster. For the secrets that it received and its "
+                    f"join token, run `croncord node secrets {name}`."
+                )
+            raise NotFound(f"node {name[:128]!r} not found", hint=hint)
+        self._check_majority_without(name)
+        if name in agreed.nodes:
+            await self._state_client.propose(
+                lambda at: RemoveNode(
+                    at=at, by=caller.name, name=name, force=force, revokes_token=revoke_token
+                )
+            )
+        clock = self._state_client.clock
+        give_up_at = clock.monotonic() + _REMOVE_SECONDS
+        while name in replica.status().members and not replica.status().is_expelled:
+            if clock.monotonic() > give_up_at:
+                raise NotReady(
+                    f"the removal of {name} is not complete: the node still counts as a voter",
+                    hint="The removal completes as soon as a quorum of the remaining voters is "
+                    "reachable.",
+                )
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    def check_may_leave(self) -> None:
+        """Raise Conflict when the others would be no majority without this node."""
+        self._check_majority_without(self._name)
+
+    async def become_worker(self, disk: str) -> None:
+        """Have this node's name be that of a worker whose directory has the name `disk`.
+
+        Its runs stay its own. The voters let go of this node, which learns that like one that is removed.
+        Raises Conflict when the others would be no majority.
+        """
+        node = (await self._state_client.read()).nodes[self._name]
+        if is_worker(node):
+            return
+        self.check_may_leave()
+
+        def command(at: datetime) -> PutNode:
+            worker = msgspec.structs.replace(
+                node, role="worker", disk=disk, http="", raft="", changed_at=at
+            )
+            return PutNode(at=at, by=f"node:{self._name}", node=worker)
+
+        await self._state_client.propose(command)
+
+    def _check_majority_without(self, name: str) -> None:
+        status, nodes = self._state_client.replica.status(), self._state_client.state.nodes
+        rest = [member for member in status.members if member != name]
+        if name not in status.members:
+            return
+        if not rest:
+            raise Conflict(
+                f"{name} is the only voter in the cluster",
+                hint="Add another node first: croncord cluster join-token",
+            )
+        answering = [member for member in rest if member not in nodes or nodes[member].up]
+        if 2 * len(answering) <= len(rest):
+            silent = ", ".join(sorted(set(rest) - set(answering)))
+            raise Conflict(
+                f"removing {name} would lose quorum: only {len(answering)} of the {len(rest)} "
+                "remaining voters would be reachable",
+                hint=f"First restart or remove the unreachable voters: {silent}.",
+            )

@@ -1,0 +1,126 @@
+"""Reports which secrets a node has received, before or after its removal."""
+
+from collections.abc import Callable, Sequence
+from typing import Literal
+
+from croncord.domain.fields import write_fields
+from croncord.domain.model import RemovedNode
+from croncord.errors import NotFound
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.cluster.join_tokens import JoinTokenView, token_view
+from croncord.service.schemas import Json, Time, View, iso
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+from croncord.state.workers_apply import removal_record, worker_policy
+
+KnownClusterSecret = Literal["current", "previous", "never"]
+
+
+class NodeSecretsView(View, frozen=True, kw_only=True):
+    """The secrets that an attacker who controls a node could know, and what to do about them.
+
+    `cluster_secret` says which cluster secret the node has had. With `current`, it can decrypt every
+    secret, and `secrets` lists them all. Otherwise `secrets` lists those of the runs that were assigned
+    to it. `join_token` is the token that admitted the node, if that token can still admit nodes.
+    `removed_at` is null for a node that is in the cluster.
+    """
+
+    name: str
+    removed_at: Time | None
+    cluster_secret: KnownClusterSecret
+    secrets: list[str]
+    join_token: JoinTokenView | None
+    next_steps: list[str]
+
+
+class NodeSecretsService:
+    """Answers what has to be changed if a node is compromised."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        vault: Vault | None,
+        node_reports: Callable[[], Sequence[NodeReport]],
+    ) -> None:
+        self._state_client = state_client
+        self._vault = vault
+        self._node_reports = node_reports
+
+    async def of(self, caller: Caller, name: str) -> Json:
+        """Return the secrets of a current or removed node. Raises NotFound."""
+        caller.require("admin")
+        state, now = await self._state_client.read(), self._state_client.now()
+        node = state.nodes.get(name)
+        records = [record for record in state.removed.values() if record.name == name]
+        if node is not None:
+            records.append(removal_record(state, node, now, caller.name))
+        if not records:
+            raise NotFound(
+                f"node {name[:128]!r} not found",
+                hint="List nodes with `croncord node list`. For a node that was removed long ago, "
+                "see `croncord audit --subject node:NAME`.",
+            )
+        latest = records[-1]
+        # An ephemeral worker joins anew at each start, so its earlier records describe it too.
+        records = [record for record in records if record.has_deregistered or record is latest]
+        known = self._known_cluster_secret(state, records)
+        secrets = {secret for record in records for secret in record.secrets or ()}
+        if known == "current":
+            secrets.update(state.secrets)
+        token = state.join_tokens.get(latest.join_token)
+        if token is not None and (token.expires_at <= now or not token.uses_left):
+            token = None
+        view = NodeSecretsView(
+            name=name,
+            removed_at=iso(None if node else latest.at),
+            cluster_secret=known,
+            secrets=sorted(secrets),
+            join_token=token_view(token) if token else None,
+            next_steps=_next_steps(known, secrets, token.id if token else ""),
+        )
+        answer: Json = write_fields(view)
+        return answer
+
+    def _known_cluster_secret(
+        self, state: ClusterState, records: Sequence[RemovedNode]
+    ) -> KnownClusterSecret:
+        name = records[-1].name
+        if any(record.secrets is None for record in records) or any(
+            report.vitals.has_cluster_secret
+            for report in self._node_reports()
+            if report.vitals.name == name
+        ):
+            return "current"
+        if not any(record.had_cluster_secret for record in records):
+            return "never"
+        is_accepted = self._vault is None or self._vault.opens(worker_policy(state).exposed_secret)
+        return "current" if is_accepted else "previous"
+
+
+def _next_steps(known: KnownClusterSecret, secrets: set[str], token_id: str) -> list[str]:
+    steps = []
+    if token_id:
+        steps.append(
+            "Revoke the join token that admitted it, which is still valid: "
+            f"croncord cluster revoke-join-token {token_id}"
+        )
+    if known == "current":
+        steps += [
+            "Rotate the cluster secret on the members; see docs/security.md.",
+            "If the cluster has automatic TLS and the node was a member, replace the CA.",
+            "Replace the URLs and passwords of notification channels and calendars.",
+            "Check the audit log for users, API tokens and nodes that you did not add.",
+        ]
+    if secrets:
+        steps.append(
+            "Change each listed secret where it is used, then store the new value: "
+            "croncord secret set NAME"
+        )
+    if known == "previous":
+        steps.append(
+            "Also change the secrets that are older than the last rotation of the cluster "
+            "secret. The node had an earlier cluster secret, so the list may be incomplete."
+        )
+    return steps

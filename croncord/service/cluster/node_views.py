@@ -1,0 +1,269 @@
+"""The machines as this node sees them now.
+
+What was agreed on a node may be long over: without a leader nobody can agree that it is down. So a
+node is up when it is heard, by this node or by the leader, and what keeps it from being heard is told.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import timedelta
+from typing import Literal
+
+from croncord.clock import to_milliseconds
+from croncord.domain.health import HealthCheck
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Node
+from croncord.domain.runs.lifecycle import RunState
+from croncord.protocol.peer_status import PeerAnswer
+from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.service.schemas import Time, View, iso
+from croncord.service.state_client import StateClient
+from croncord.state.port import ReplicaStatus
+from croncord.state.worker_orders import is_worker
+from croncord.state.workers_apply import identity_of
+
+SILENT_SECONDS = 5.0
+"""Nodes report about once a second; the leader calls one down after as long."""
+
+
+class Space(View, frozen=True, kw_only=True):
+    """Used and total bytes of memory or disk space."""
+
+    used_bytes: int
+    total_bytes: int
+
+
+class NodeView(View, frozen=True, kw_only=True):
+    """A node's configuration, status and latest resource usage.
+
+    Values that the node has never reported are null. So are `credential`, `key_issued_at` and
+    `has_cluster_secret` for a member. `requested_labels` are changed labels of a worker that wait for
+    acceptance. If `only_for` is not empty, the node runs only jobs with one of those tags.
+    """
+
+    name: str
+    state: str
+    """`up`, `down`, `draining`, or `joining` until it has caught up and counts."""
+    draining: bool
+    """Whether it is to get no new runs, also while it is down."""
+    problem: str | None
+    """What keeps it from being heard by the node that answers, or by the leader; null if nothing does."""
+    role: str
+    """`leader`, `follower`, `observer`, or `worker` for one that only runs jobs."""
+    http: str
+    raft: str
+    labels: dict[str, str]
+    version: str
+    tzdata: str
+    max_runs: int
+    joined_at: Time
+    changed_at: Time
+    last_seen: Time | None
+    clock_offset_ms: int | None
+    cpu_percent: float | None
+    load_1m: float | None
+    memory: Space | None
+    disk: Space | None
+    uptime_seconds: float | None
+    running_runs: int
+    open_runs: int
+    """Those that it has in hand: they run, or are about to start."""
+    applied_index: int | None
+    behind_seconds: float | None
+    """For how long the cluster has had something that the node has not applied yet."""
+    holds_cpu: bool | None
+    """Whether runs with `limits.cpu_percent` can be given to it."""
+    groups_lack: str | None
+    """Why its runs have no control group or one that does not bound everything; `` when all is well."""
+    daemon_user: str | None
+    """The Unix user that its daemon runs as; null if it has not reported one."""
+    checks: tuple[HealthCheck, ...]
+    """What the node itself finds wrong with it."""
+    certificate_expires_at: Time | None
+    """When its TLS certificate ends; null without one."""
+    log_level: str | None
+    """How much it was asked to say about itself; null when that is what its settings say."""
+    log_level_until: Time | None
+    """Until when; null for until it is changed back."""
+    credential: Literal["key", "cluster_secret"] | None
+    key_issued_at: Time | None
+    has_cluster_secret: bool | None
+    requested_labels: dict[str, str] | None
+    only_for: tuple[str, ...]
+    ephemeral_seconds: int
+    runs_jobs: bool
+
+
+class Elsewhere(View, frozen=True, kw_only=True):
+    """Present when the responding node cannot reach a leader but another node can.
+
+    `node` is that other node, and `leader` is the leader it reports.
+    """
+
+    node: str
+    """Who says so."""
+    leader: str | None
+    """Null when that node does not tell the name."""
+
+
+class NodeWatch:
+    """Puts together what is agreed, reported and heard of each node. Waits for nothing."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        name: str,
+        node_reports: Callable[[], Sequence[NodeReport]],
+        answers: Callable[[], Mapping[str, PeerAnswer]],
+    ) -> None:
+        """`answers` are those of the other nodes, asked by this one while it hears no leader."""
+        self._state_client = state_client
+        self._name = name
+        self._node_reports = node_reports
+        self._answers = answers
+
+    def views(self) -> list[NodeView]:
+        """Return all machines by name."""
+        status = self._state_client.replica.status()
+        node_reports = self._node_reports()
+        heard = {report.vitals.name: report for report in node_reports}
+        told_seconds = min((report.age_seconds for report in node_reports), default=0.0)
+        views = []
+        for node in self._nodes(status):
+            seen = heard.get(node.name)
+            problem = self._problem(node, seen, status, told_seconds)
+            views.append(self._view(node, seen, status, problem))
+        return views
+
+    def elsewhere(self) -> Elsewhere | None:
+        """Return who says that there is a leader, if this node hears none."""
+        told = {name: it.status for name, it in self._answers().items() if it.status is not None}
+        led = {name: status.leader for name, status in told.items() if status.has_leader}
+        if not led:
+            return None
+        name = min(led, key=lambda name: (led[name] is None, name))
+        return Elsewhere(node=name, leader=led[name])
+
+    def _nodes(self, status: ReplicaStatus) -> list[Node]:
+        """Return the agreed nodes, and without a leader also voters that were never agreed on."""
+        nodes = dict(self._state_client.state.nodes.items())
+        now = self._state_client.now()
+        for name in () if _is_led(status) else status.members:
+            if name not in nodes:
+                nodes[name] = Node(
+                    name=name, http="", raft="", joining=True, joined_at=now, changed_at=now
+                )
+        return sorted(nodes.values(), key=lambda node: node.name)
+
+    def _problem(
+        self,
+        node: Node,
+        seen: NodeReport | None,
+        status: ReplicaStatus,
+        told_seconds: float,
+    ) -> str | None:
+        """Return what keeps a node from being heard; the reports are `told_seconds` old at least."""
+        if node.name == self._name:
+            return None
+        unreached = status.unreached.get(node.name)
+        if not _is_led(status):
+            answer = self._answers().get(node.name)
+            refused = answer.problem if answer else ""
+            return refused or (unreached.reason if unreached else None)
+        is_late = seen is None or seen.age_seconds - told_seconds > SILENT_SECONDS
+        # What was reported before the connection broke says nothing of now.
+        is_older = unreached is not None and (not seen or seen.age_seconds >= unreached.seconds)
+        if not is_late and not is_older:
+            return None
+        if unreached is not None:
+            return unreached.reason
+        if seen is not None:
+            return f"has not reported for {seen.age_seconds:.0f} s"
+        return None if node.up or node.joining else "is not reporting to the leader"
+
+    def _view(
+        self, node: Node, seen: NodeReport | None, status: ReplicaStatus, problem: str | None
+    ) -> NodeView:
+        vitals = seen.vitals if seen else None
+        last_seen = None
+        if seen is not None:
+            last_seen = to_milliseconds(
+                self._state_client.clock.now() - timedelta(seconds=seen.age_seconds)
+            )
+        runs = self._state_client.state.runs_of_node(node.name)
+        until = node.log_level_until
+        is_over = until is not None and until <= self._state_client.now()
+        state = self._state_client.state
+        key = identity_of(state, node.name).current if is_worker(node) else None
+        return NodeView(
+            name=node.name,
+            state=self._state(node, problem, vitals),
+            draining=node.draining,
+            problem=problem,
+            role=_role(node, status),
+            http=node.http,
+            raft=node.raft,
+            labels=node.labels,
+            version=node.version,
+            tzdata=node.tzdata,
+            max_runs=node.max_runs,
+            joined_at=iso_utc(node.joined_at),
+            changed_at=iso_utc(node.changed_at),
+            last_seen=iso(last_seen),
+            clock_offset_ms=seen.clock_offset_ms if seen else None,
+            cpu_percent=vitals.cpu_percent if vitals else None,
+            load_1m=vitals.load_1m if vitals else None,
+            memory=_space(vitals.memory_bytes, vitals.memory_total_bytes) if vitals else None,
+            disk=_space(vitals.disk_bytes, vitals.disk_total_bytes) if vitals else None,
+            uptime_seconds=vitals.uptime_seconds if vitals else None,
+            running_runs=sum(1 for run in runs if run.state is RunState.RUNNING),
+            open_runs=len(runs),
+            applied_index=vitals.applied_index if vitals and not is_worker(node) else None,
+            behind_seconds=round(seen.behind_seconds, 1) if seen and not is_worker(node) else None,
+            holds_cpu=vitals.holds_cpu if vitals else None,
+            groups_lack=vitals.groups_lack if vitals else None,
+            daemon_user=(vitals and vitals.daemon_user) or None,
+            checks=vitals.checks if vitals else (),
+            certificate_expires_at=iso(vitals.certificate_expires_at) if vitals else None,
+            log_level=None if is_over else node.log_level or None,
+            log_level_until=None if is_over else iso(until),
+            credential="key" if key else "cluster_secret" if is_worker(node) else None,
+            key_issued_at=iso(key.issued_at) if key else None,
+            has_cluster_secret=_has_cluster_secret(node, vitals, has_key=key is not None),
+            requested_labels=node.requested_labels,
+            only_for=node.only_for,
+            ephemeral_seconds=node.ephemeral_seconds,
+            runs_jobs=node.runs_jobs,
+        )
+
+    def _state(self, node: Node, problem: str | None, vitals: Vitals | None) -> str:
+        answer = self._answers().get(node.name)
+        if problem is not None and (answer is None or answer.status is None):
+            return "down"
+        if node.joining or (vitals is not None and not vitals.counts):
+            return "joining"
+        return "draining" if node.draining else "up"
+
+
+def _has_cluster_secret(node: Node, vitals: Vitals | None, *, has_key: bool) -> bool | None:
+    if not is_worker(node):
+        return None
+    if not has_key:
+        return True
+    return vitals.has_cluster_secret if vitals else None
+
+
+def _is_led(status: ReplicaStatus) -> bool:
+    return status.leader is not None and status.has_quorum
+
+
+def _role(node: Node, status: ReplicaStatus) -> str:
+    """Return what it is to Raft now: who receives the log and does not vote observes."""
+    if is_worker(node):
+        return "worker"
+    if node.name == status.leader:
+        return "leader"
+    return "follower" if node.name in status.members else "observer"
+
+
+def _space(used: int, total: int) -> Space:
+    return Space(used_bytes=used, total_bytes=total)

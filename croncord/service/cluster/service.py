@@ -1,0 +1,444 @@
+"""The cluster and its machines."""
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, timedelta
+from itertools import islice, takewhile
+from typing import Literal
+
+from croncord import __version__
+from croncord.domain.fields import write_fields
+from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
+from croncord.domain.jobs.scheduled_times import undecided_ticks
+from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
+from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
+from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
+from croncord.protocol.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.ports import Peers
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.cluster.feature_level import LevelView, level_view
+from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
+from croncord.service.cluster.node_views import Elsewhere, NodeView, NodeWatch
+from croncord.service.jobs.attention import JobTroubles, TroubledJob
+from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
+from croncord.service.runs.overdue import StrandedRun, stranded_runs
+from croncord.service.schemas import Json, Rows, Time, View, iso
+from croncord.service.state_client import StateClient
+from croncord.state.commands import DrainNode, PauseCluster, SetLabelLimits, SetLogLevel
+from croncord.state.port import ReplicaStatus
+from croncord.state.state import ClusterState
+
+LATE_SECONDS = 30
+"""From then on a tick that is not decided is a misfire, as the planner's own limit says."""
+_JOBS_MAX = 100
+_AT_ONCE = 32
+_TICKS_MAX = 1000
+
+
+class CatchUp(View, frozen=True, kw_only=True):
+    """A job that is behind schedule.
+
+    It has overdue scheduled runs that the leader has not processed, or catch-up runs that have not
+    started.
+    """
+
+    job: str
+    job_id: str
+    oldest: Time | None
+    """The first tick that is not decided; None when all are."""
+    undecided: int
+    """Ticks that were due and are not decided; counted up to 1000."""
+    launches: int
+    """How many of those the misfire policy will launch, as it stands now."""
+    waiting: int
+    """Caught-up runs that are decided and wait for their turn."""
+
+
+def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
+    """Return the jobs behind, those longest behind first, at most 100."""
+    behind, _ = state.due_jobs(now - timedelta(seconds=LATE_SECONDS), _JOBS_MAX)
+    waiting = state.pending_catch_ups()
+    jobs = {job.id: job for job in behind}
+    jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
+    return [_behind(job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)]
+
+
+def _behind(job: Job, now: datetime, waiting: int) -> CatchUp:
+    ticks: list[datetime] = []
+    late = now - timedelta(seconds=LATE_SECONDS)
+    if job.next_due is not None and job.next_due < late:
+        try:
+            ticks = [*takewhile(lambda tick: tick < late, islice(undecided_ticks(job), _TICKS_MAX))]
+        except ScheduleError:  # this node cannot compute the later ones; the first is committed
+            ticks = [job.next_due]
+    return CatchUp(
+        job=job.name,
+        job_id=job.id,
+        oldest=iso(ticks[0]) if ticks else None,
+        undecided=len(ticks),
+        launches=_launches(job, ticks, now),
+        waiting=waiting,
+    )
+
+
+def _launches(job: Job, ticks: list[datetime], now: datetime) -> int:
+    misfire = job.spec.misfire
+    if job.spec.paused or misfire.policy == "skip":
+        return 0
+    window = timedelta(seconds=misfire.window_seconds)
+    inside = sum(now - tick <= window for tick in ticks)
+    most = 1 if misfire.policy == "run_once" else misfire.max_runs
+    return inside if most is None else min(inside, most)
+
+
+LABELS_MAX = 100
+LAG_MAX = 1000
+"""Commands a node may be behind and still count as caught up."""
+LABEL_LIMIT_MAX = 1_000_000
+
+
+class WantedLogLevel(Value, frozen=True, kw_only=True):
+    """Request to change a node's daemon log level.
+
+    `default` restores the configured log level. Without `for_seconds`, the change lasts until you
+    change it again.
+    """
+
+    level: LogLevel | Literal["default"]
+    """`default` is what its settings say."""
+    for_seconds: PositiveSeconds | None = None
+    """For how long; without it until it is changed back."""
+
+
+class ClusterDelay(View, frozen=True, kw_only=True):
+    """How often the cluster itself has recently delayed or skipped scheduled runs."""
+
+    minutes: int
+    """In how many of the last `window_minutes` that happened."""
+    window_minutes: int
+    alerted_at: Time | None
+    """When the alert was raised; null without an open alert."""
+
+
+def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
+    """Return the cluster's recent delays."""
+    delays = state.cluster_delays
+    return ClusterDelay(
+        minutes=len(delays.recent(now)),
+        window_minutes=WINDOW_MINUTES,
+        alerted_at=iso(delays.alerted_at) if delays.alerted_at else None,
+    )
+
+
+class ClusterFacts(View, frozen=True, kw_only=True):
+    """What the asked node sees of the cluster."""
+
+    cluster_id: str
+    node: str
+    """Who answered."""
+    leader: str | None
+    term: int
+    commit_index: int
+    applied_index: int
+    quorum: bool
+    """Whether a majority of the voters can agree now."""
+    voters: int
+    majority: int
+    survives: int
+    """How many voters may fail before nothing can be agreed."""
+    paused: bool
+    jobs: int
+    open_runs: int
+    digest: str
+    """Equal on nodes that applied the same index."""
+    catch_up: list[CatchUp]
+    """What is about to be caught up after an outage."""
+    troubled_jobs: list[TroubledJob]
+    """Those of the last 24 hours that have not succeeded since, a hundred at most."""
+    stranded_runs: list[StrandedRun]
+    """Overdue runs that no node can take or that their node does not start, a hundred at most."""
+    delay: ClusterDelay
+    nodes: list[NodeView]
+    version: str
+    level: LevelView
+    elsewhere: Elsewhere | None
+    """Set when only the node that answers hears no leader."""
+    refusal: str
+    """Why the disk of the node that answers takes no entries, so that it takes no part; else empty."""
+
+
+class ClusterView(ClusterFacts, frozen=True, kw_only=True):
+    """Cluster status and health, as seen by the node that handled the request."""
+
+    health: Health
+
+
+class ClusterService:
+    """What people see and do of the cluster."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        name: str,
+        node_reports: Callable[[], Sequence[NodeReport]],
+        peers: Peers | None,
+        answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
+    ) -> None:
+        """`answers` are those of the other nodes, asked by this one while it hears no leader."""
+        self._state_client = state_client
+        self._name = name
+        self._peers = peers
+        self._node_reports = node_reports
+        self._watch = NodeWatch(state_client, name, node_reports, answers)
+        self.troubles = JobTroubles(state_client)
+
+    async def show(self, caller: Caller, *, stale: bool = False) -> Json:
+        """Return who leads, how far each is, all nodes, and how well that is."""
+        caller.require("viewer")
+        await self._state_client.read(stale=stale)
+        facts: Json = write_fields(self._facts(caller))
+        return facts | {"health": write_fields(judge(facts))}
+
+    def health(self, caller: Caller | None = None) -> Health:
+        """Return how the cluster is, as the caller may know; None knows everything. Waits for nothing."""
+        return judge(write_fields(self._facts(caller)))
+
+    def _facts(self, caller: Caller | None) -> ClusterFacts:
+        agreed = self._state_client.state
+        status = self._state_client.replica.status()
+        voters = len(status.members) or 1
+        majority = voters // 2 + 1
+        in_reach = None if caller is None else job_ids_in_reach(agreed, caller)
+        return ClusterFacts(
+            cluster_id=agreed.cluster_id,
+            node=self._name,
+            leader=status.leader,
+            term=status.term,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            quorum=status.has_quorum,
+            voters=voters,
+            majority=majority,
+            survives=voters - majority,
+            paused=agreed.paused,
+            jobs=len(agreed.jobs if in_reach is None else in_reach),
+            open_runs=len(open_runs_of(agreed, in_reach)),
+            digest=hashlib.sha256(agreed.digest().encode()).hexdigest(),
+            catch_up=[
+                job
+                for job in backlog(agreed, self._state_client.now())
+                if caller is None or sees_job_id(agreed, caller, job.job_id)
+            ],
+            troubled_jobs=self.troubles.of(caller),
+            stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
+            delay=cluster_delay(agreed, self._state_client.now()),
+            nodes=self._watch.views(),
+            version=__version__,
+            level=level_view(agreed),
+            elsewhere=self._watch.elsewhere(),
+            refusal=status.refusal,
+        )
+
+    async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> Rows:
+        """Return the machines that are wanted, by name. Raises Invalid."""
+        await self._state_client.read(stale=stale)
+        nodes: Rows = write_fields(wanted.choose(self._watch.views()))
+        return nodes
+
+    async def node(self, name: str, *, stale: bool = False) -> Json:
+        """Return one machine. Raises NotFound."""
+        found = next((n for n in await self.nodes(stale=stale) if n["name"] == name), None)
+        if found is None:
+            raise NotFound(
+                f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
+            )
+        return found
+
+    async def drain(self, caller: Caller, name: str) -> Json:
+        """Give the node no new runs; what runs goes on."""
+        return await self._set_draining(caller, name, draining=True)
+
+    async def undrain(self, caller: Caller, name: str) -> Json:
+        """Give the node runs again."""
+        return await self._set_draining(caller, name, draining=False)
+
+    async def set_draining(self, caller: Caller, wanted: NodeFilter, *, draining: bool) -> int:
+        """Drain or undrain the nodes that match; returns how many do. Raises Invalid."""
+        caller.require("admin")
+        if wanted == ALL_NODES:
+            raise Invalid([FieldError("label", "specify a filter that selects the nodes")])
+        nodes = await self.nodes(wanted)
+        others = [node["name"] for node in nodes if node["draining"] != draining]
+        for start in range(0, len(others), _AT_ONCE):
+            names = others[start : start + _AT_ONCE]
+            await asyncio.gather(*(self._drain(caller, name, draining=draining) for name in names))
+        return len(nodes)
+
+    async def set_log_level(self, caller: Caller, name: str, wanted: WantedLogLevel) -> Json:
+        """Have a node say more or less about itself."""
+        caller.require("admin")
+        level = "" if wanted.level == "default" else wanted.level
+
+        def command(at: datetime) -> SetLogLevel:
+            seconds = wanted.for_seconds
+            until = at + timedelta(seconds=seconds) if level and seconds else None
+            return SetLogLevel(at=at, by=caller.name, name=name, level=level, until=until)
+
+        await self._state_client.propose(command)
+        return await self.node(name)
+
+    async def pause(self, caller: Caller) -> Json:
+        """Stop all launching."""
+        return await self._set_paused(caller, paused=True)
+
+    async def resume(self, caller: Caller) -> Json:
+        """Launch again."""
+        return await self._set_paused(caller, paused=False)
+
+    async def label_limits(self, caller: Caller, *, stale: bool = False) -> Json:
+        """Return how many runs all nodes with a label may have at once."""
+        caller.require("viewer")
+        agreed = await self._state_client.read(stale=stale)
+        return {"limits": agreed.label_limits.copy_entries()}
+
+    async def set_label_limits(self, caller: Caller, limits: dict[str, int]) -> Json:
+        """Replace those limits. Raises Invalid."""
+        caller.require("admin")
+        limits = {"=".join(map(str.strip, k.split("=", 1))): limit for k, limit in limits.items()}
+        wrong = [
+            FieldError(
+                f"limits.{label[:64]}",
+                "the label must have the form `key=value`, and the limit must be an integer from 0 to "
+                f"{LABEL_LIMIT_MAX}",
+            )
+            for label, limit in limits.items()
+            if not all(label.partition("=")) or not 0 <= limit <= LABEL_LIMIT_MAX
+        ]
+        if len(limits) > LABELS_MAX:
+            wrong = [FieldError("limits", f"must have at most {LABELS_MAX} entries")]
+        if wrong:
+            raise Invalid(wrong)
+        value = await self._state_client.propose(
+            lambda at: SetLabelLimits(at=at, by=caller.name, limits=limits)
+        )
+        return {"limits": value}
+
+    async def transfer_leader(self, caller: Caller) -> Json:
+        """Have leadership given to another node, whichever node is asked. Raises NoLeader."""
+        caller.require("admin")
+        status = self._state_client.replica.status()
+        if status.leader != self._name:
+            leader = self._state_client.state.nodes.get(status.leader or "")
+            if leader is None or self._peers is None:
+                raise NoLeader(
+                    "the cluster has no leader",
+                    hint="Wait for a leader to be elected, then try again.",
+                )
+            await self._peers.hand_over(leader.http)
+        elif len(status.members) < 2:
+            raise Conflict(
+                "there is no other voter to transfer leadership to", hint="Add a node first."
+            )
+        else:
+            await self._state_client.replica.transfer_leadership()
+        await self._state_client.replica.barrier()
+        return {"leader": self._state_client.replica.status().leader}
+
+    def look(self) -> list[NodeView]:
+        """Return all machines by name, as this node sees them. Waits for nothing."""
+        return self._watch.views()
+
+    def not_ready(self) -> str:
+        """Return why this node is no caught-up member of a led cluster; empty when it is."""
+        status = self._state_client.replica.status()
+        if status.refusal or not self.freshness()["has_leader"]:
+            return status.refusal or "no known leader"
+        own = next((node for node in self._watch.views() if node.name == self._name), None)
+        if status.commit_index - status.applied_index > LAG_MAX:
+            return (
+                f"catching up: applied {status.applied_index} of {status.commit_index} Raft log "
+                "entries"
+            )
+        if own is not None and (own.behind_seconds or 0.0) > LAG_WARNING_SECONDS:
+            return f"replication is {own.behind_seconds:.0f} s behind"
+        if not status.is_settled:
+            lost = "was rolled back" if status.rolled_back else "was empty at startup"
+            return f"this node's data directory {lost}, so the node cannot vote in the cluster yet"
+        if own is None or not self._state_client.state.cluster_id:
+            return "this node has not finished joining the cluster"
+        return ""
+
+    def peer_status(self, raft: str) -> PeerStatus:
+        """Return who leads, for a node that hears no leader; `raft` is where this one is reached."""
+        freshness, state = self.freshness(), self._state_client.state
+        leader = state.nodes.get(freshness["leader"] or "")
+        return PeerStatus(
+            name=self._name,
+            cluster_id=state.cluster_id,
+            raft=raft,
+            leader=freshness["leader"],
+            leader_raft=leader.raft if leader else "",
+            has_leader=freshness["has_leader"],
+        )
+
+    def in_a_line(self) -> str:
+        """Return how this node and the cluster are, for who looks at the process."""
+        status, state = self._state_client.replica.status(), self._state_client.state
+        if reason := self.not_ready():
+            return f"not ready: {reason}; {self._voters(status)}"
+        does = (
+            "this node is the leader"
+            if status.leader == self._name
+            else f"leader is {status.leader}"
+        )
+        runs = len(state.runs_of_node(self._name))
+        health = self.health()
+        more = "" if health.verdict == "ok" else f"; {health.title}: {health.detail}"
+        return f"{does}; {self._voters(status)}; active runs on this node: {runs}{more}"
+
+    def _voters(self, status: ReplicaStatus) -> str:
+        voters = set(status.members) or {self._name}
+        reached = len(voters & {*status.reachable, self._name})
+        return f"{reached} of {len(voters)} voters reachable"
+
+    def freshness(self) -> Json:
+        """Return how old this node's copy may be, and whom else to ask. Waits for nothing."""
+        status = self._state_client.replica.status()
+        nodes = self._state_client.state.nodes
+        leader = nodes.get(status.leader or "")
+        leads = status.leader == self._name
+        return {
+            "node": self._name,
+            "leader": status.leader,
+            "leader_http": leader.http if leader else None,
+            "has_leader": status.leader is not None and (status.has_quorum or not leads),
+            "stale_seconds": round(status.contact_age_seconds, 1),
+        }
+
+    def pulse(self) -> Json:
+        """Return the same with all nodes, and who of them is heard. Waits for nothing."""
+        peers = [
+            {"name": node.name, "http": node.http, "up": node.state != "down"}
+            for node in self._watch.views()
+            if node.http
+        ]
+        return self.freshness() | {"peers": peers}
+
+    async def _set_draining(self, caller: Caller, name: str, *, draining: bool) -> Json:
+        caller.require("admin")
+        await self._drain(caller, name, draining=draining)
+        return await self.node(name)
+
+    async def _drain(self, caller: Caller, name: str, *, draining: bool) -> None:
+        await self._state_client.propose(
+            lambda at: DrainNode(at=at, by=caller.name, name=name, draining=draining)
+        )
+
+    async def _set_paused(self, caller: Caller, *, paused: bool) -> Json:
+        caller.require("admin")
+        value = await self._state_client.propose(
+            lambda at: PauseCluster(at=at, by=caller.name, paused=paused)
+        )
+        return {"paused": value}

@@ -1,0 +1,114 @@
+"""What a worker may do: only what concerns itself and the attempts that were assigned to it."""
+
+from datetime import datetime
+from typing import Final
+
+import msgspec
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import FILES_FROM
+from croncord.errors import Forbidden, Malformed
+from croncord.protocol.ports import LogKey
+from croncord.protocol.vitals import Vitals
+from croncord.service.cluster.worker_values import (
+    bounded_node,
+    bounded_result,
+    bounded_vitals,
+    past_instant,
+)
+from croncord.state.commands import (
+    AnyCommand,
+    ClaimRuns,
+    FinishRuns,
+    PutNode,
+    ReconnectRuns,
+    RemoveNode,
+    ReportKill,
+)
+from croncord.state.state import ClusterState
+from croncord.state.upstream_runs import FindRun, upstream_ids
+from croncord.state.worker_orders import is_worker
+
+RUNS_MAX: Final = 1000
+"""Most runs in one command. An agent sends half as many."""
+
+
+def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> AnyCommand:
+    """Return a worker's command with the author and time that the member vouches for.
+
+    Raises Forbidden unless the command is about that worker, Malformed if it is too large.
+    """
+    match command:
+        case PutNode(node=node):
+            is_own = node.name == name and is_worker(node) and node.disk == disk
+            is_own = is_own and not (node.http or node.raft or node.joining)
+        case ClaimRuns() | ReconnectRuns() | FinishRuns() | ReportKill():
+            is_own = command.node == name
+        case RemoveNode():
+            is_own = command.name == name and command.deregisters and not command.revokes_token
+        case _:
+            is_own = False
+    if not is_own:
+        raise Forbidden(
+            f"worker {name} is not allowed to submit the command {type(command).__name__}"
+        )
+    return msgspec.structs.replace(
+        _bounded(command, now), at=now, by=f"node:{name}", address="", admin_token_of=""
+    )
+
+
+def _bounded(command: AnyCommand, now: datetime) -> AnyCommand:
+    match command:
+        case ClaimRuns(claims=runs) | ReconnectRuns(claims=runs) if len(runs) > RUNS_MAX:
+            raise Malformed(f"a worker may claim at most {RUNS_MAX} runs at once")
+        case FinishRuns():
+            if len(command.results) > RUNS_MAX:
+                raise Malformed(f"a worker may report at most {RUNS_MAX} results at once")
+            results = tuple(bounded_result(it, now) for it in command.results)
+            return msgspec.structs.replace(command, results=results)
+        case ReportKill():
+            signalled_at = past_instant(command.signalled_at, now)
+            return msgspec.structs.replace(command, signalled_at=signalled_at)
+        case PutNode():
+            return msgspec.structs.replace(command, node=bounded_node(command.node, now))
+    return command
+
+
+def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) -> Vitals:
+    """Return a worker's status report without claims about others. Raises Forbidden."""
+    if vitals.name != name:
+        raise Forbidden(f"worker {name} is not allowed to report status for {vitals.name[:128]}")
+    own = {run.id for run in state.runs_of_node(name)}
+    vitals = msgspec.structs.replace(
+        vitals,
+        progress={run_id: done for run_id, done in vitals.progress.items() if run_id in own},
+        script_seconds={key: it for key, it in vitals.script_seconds.items() if key in own},
+        applied_index=0,
+        checks=(),
+        workers=(),
+    )
+    return bounded_vitals(vitals, now)
+
+
+def may_write(state: ClusterState, name: str, key: LogKey, ended_run: FindRun) -> bool:
+    """Whether these are the logs or artifacts of an attempt that the worker has not reported yet."""
+    run = state.run(key.run_id) or ended_run(key.run_id)
+    number = key.attempt - FILES_FROM if key.attempt > FILES_FROM else key.attempt
+    if run is None:
+        return False
+    if number == run.attempt:
+        return run.node == name and (run.is_open or run.state is RunState.LOST)
+    return any(
+        (it.number, it.node, it.state) == (number, name, RunState.LOST) for it in run.attempts
+    )
+
+
+def may_read(state: ClusterState, name: str, key: LogKey, ended_run: FindRun) -> bool:
+    """Whether these are input files or upstream artifacts of a run that is assigned to the worker."""
+    runs = state.runs_of_node(name)
+    if key == LogKey(key.run_id, 0).files:
+        return any(run.given is not None and run.given.run == key.run_id for run in runs)
+    upstream = state.run(key.run_id) or ended_run(key.run_id)
+    if upstream is None or key != LogKey(upstream.id, upstream.attempt).files:
+        return False
+    return any(upstream.id in upstream_ids(run) for run in runs)

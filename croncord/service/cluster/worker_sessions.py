@@ -1,0 +1,488 @@
+"""What a member does for the workers that are connected to it.
+
+It tells each what concerns its runs, proposes on its behalf, takes its outputs into the store, and passes
+on how its machine is doing with its own report.
+"""
+
+import asyncio
+import hmac
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+import msgspec
+
+from croncord.clock import Clock, to_milliseconds
+from croncord.domain.health import HealthCheck
+from croncord.domain.runs.record import Run, milliseconds
+from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
+from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
+from croncord.protocol.vitals import Vitals
+from croncord.protocol.worker import (
+    KEY_BYTES,
+    Answer,
+    AppendOutput,
+    Asked,
+    Attach,
+    CatchUp,
+    CloseOutput,
+    Decided,
+    DeleteOutput,
+    Dismissed,
+    DuplicateNode,
+    NextKey,
+    OpenOutput,
+    Orders,
+    OwnKey,
+    Pieces,
+    Propose,
+    Question,
+    ReadOutput,
+    RenewKey,
+    Report,
+    Told,
+    cluster_secret_proof,
+    failure_of,
+    masked,
+)
+from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
+from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
+from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
+from croncord.state.commands import (
+    AnyCommand,
+    ClaimRuns,
+    FinishRuns,
+    PutNode,
+    ReportKill,
+    decode_command,
+)
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState, Outcome
+from croncord.state.upstream_runs import FindRun
+from croncord.state.worker_commands import AcceptLabels, TakeIdentity
+from croncord.state.worker_orders import OrderBook, addresses_of, is_worker
+from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
+
+RETRY_SECONDS: Final = 0.5
+TOGETHER_SECONDS: Final = 0.01
+"""Changes that follow each other so closely go into the same orders."""
+PIECES_BYTES: Final = 256 * 1024
+
+_OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
+
+DUPLICATE_SECONDS: Final = 8.0
+"""A process that is refused for this long is a copy: a rebooted worker is marked down sooner."""
+DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
+
+Tell = Callable[[Told], Awaitable[None]]
+
+
+class SessionCipher(Protocol):
+    """Re-encrypts secrets for one worker process."""
+
+    def for_worker(self, orders: Orders, state: ClusterState) -> Orders:
+        """Return the orders with only the secrets of the worker's own runs, readable by it."""
+
+    def from_worker(self, command: FinishRuns) -> FinishRuns:
+        """Return the results with their encrypted outputs under the cluster secret."""
+
+
+class Peer(NamedTuple):
+    """What a connection has proved about its caller."""
+
+    secret: bytes
+    """The worker key or cluster secret that signs its messages."""
+    key_id: str
+    """Empty for the cluster secret."""
+    address: str
+    certificate_end: datetime | None = None
+
+
+class _Refusals(NamedTuple):
+    first_at: float
+    last_at: float
+    address: str
+
+
+class AccessEnded(Exception):
+    """The connection's credential or process is no longer valid, so it must be closed."""
+
+
+class WorkerDesk:
+    """What all connected workers share."""
+
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: Replica,
+        logs: RunLogs,
+        clock: Clock,
+        ended_run: Callable[[str], Run | None],
+        leader_now: Callable[[], datetime],
+        vault: Vault,
+        cipher: Callable[[Vault, bytes], SessionCipher],
+        cluster_secrets: Sequence[bytes],
+    ) -> None:
+        """`ended_run` finds a row of the ledger, `leader_now` tells the time that counts.
+
+        `cipher` is called with the vault and a session key. `cluster_secrets` are all that are accepted,
+        the current one first.
+        """
+        self.name = name
+        self.replica = replica
+        self.logs = logs
+        self.clock = clock
+        self.ended_run = ended_run
+        self._leader_now = leader_now
+        self.keys = WorkerKeys(replica, vault, self.now)
+        self.cipher = partial(cipher, vault)
+        self.cluster_secrets = cluster_secrets
+        self._refused: dict[str, _Refusals] = {}
+        self.feeding: dict[LogKey, ConnectedWorker] = {}
+        """Outputs that workers hand over now, and over which connection."""
+        self._vitals: dict[str, Vitals] = {}
+        self._members: tuple[int, dict[str, str]] = (0, {})
+
+    def now(self) -> datetime:
+        """Return the leader's time."""
+        return to_milliseconds(self._leader_now())
+
+    def note_refused(self, name: str, disk: str, address: str) -> None:
+        """Record a refused connection, if it came from a worker's data directory or a copy of it."""
+        node = self.replica.state.nodes.get(name)
+        if node is not None and is_worker(node) and node.disk == disk:
+            now = self.clock.monotonic()
+            first_at = self._refused[name].first_at if name in self._refused else now
+            self._refused[name] = _Refusals(first_at, now, address)
+
+    def _duplicates(self) -> tuple[HealthCheck, ...]:
+        oldest = self.clock.monotonic() - DUPLICATE_FORGOTTEN_SECONDS
+        self._refused = {name: it for name, it in self._refused.items() if it.last_at > oldest}
+        return tuple(
+            HealthCheck(
+                "duplicate-node",
+                "warning",
+                f"refusing a second process that runs as the worker {name}, from {it.address}",
+                f"That host has a copy of the data directory of {name}. Stop CronCord there, delete "
+                "the data directory, and join the host under its own name.",
+            )
+            for name, it in sorted(self._refused.items())
+            if it.last_at - it.first_at >= DUPLICATE_SECONDS
+        )
+
+    def note(self, vitals: Vitals) -> None:
+        """Take how a worker is doing."""
+        self._vitals[vitals.name] = vitals
+
+    def _take_vitals(self) -> tuple[Vitals, ...]:
+        """Return what workers have reported since this was asked last."""
+        taken, self._vitals = self._vitals, {}
+        return tuple(taken.values())
+
+    def added_to(self, measure: Callable[[int, int], Vitals]) -> Callable[[int, int], Vitals]:
+        """Return a measurement of this node that has the workers' reports with it."""
+
+        def with_workers(running_runs: int, applied_index: int) -> Vitals:
+            own = measure(running_runs, applied_index)
+            checks = (*own.checks, *self._duplicates())
+            return msgspec.structs.replace(own, workers=self._take_vitals(), checks=checks)
+
+        return with_workers
+
+    def members(self) -> dict[str, str]:
+        """Return the members' addresses, worked out once for all workers."""
+        nodes = self.replica.state.nodes
+        if self._members[0] != nodes.digest:
+            self._members = nodes.digest, addresses_of(self.replica.state)
+        return self._members[1]
+
+
+class ConnectedWorker:
+    """One connection."""
+
+    def __init__(self, desk: WorkerDesk, greeting: Attach, tell: Tell, peer: Peer) -> None:
+        """Raise Conflict if another cluster admitted the worker, Malformed for an invalid greeting."""
+        cluster_id = desk.replica.state.cluster_id
+        if greeting.cluster_id != cluster_id:
+            raise Conflict(
+                f"{greeting.name} belongs to another cluster ({greeting.cluster_id}) than "
+                f"{desk.name} ({cluster_id or 'not joined yet'})",
+                hint=f"To add {greeting.name} to this cluster, run `croncord join --replace-data` "
+                "there with a new join token.",
+            )
+        if max(len(greeting.instance), len(greeting.disk)) > TEXT_CHARACTERS_MAX:
+            raise Malformed("the worker's process or disk ID is too long")
+        self._cipher: SessionCipher | None = None
+        """None for a worker of a release before 0.4, which decrypts with the cluster secret."""
+        if peer.key_id or greeting.session_key:
+            if len(greeting.session_key) != KEY_BYTES:
+                raise Malformed(f"a session key must have {KEY_BYTES} bytes")
+            self._cipher = desk.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
+        self._peer = peer
+        self._desk = desk
+        self._greeting = greeting
+        self._name = greeting.name
+        self._tell = tell
+        self._book = OrderBook(greeting.name, greeting.in_hand, desk.ended_run)
+        self._telling = asyncio.Lock()
+        self._is_up_to_date = False
+        """Whether this member has caught up since the worker came: before, its copy may be old."""
+
+    async def admit(self) -> None:
+        """Give this process the worker's identity, and activate its new key. Raises CronCordError."""
+        desk, greeting = self._desk, self._greeting
+        if self._obstacle() is not None:
+            await desk.replica.barrier()
+        if self._is_dismissed():
+            return  # `run` notifies it
+        node = desk.replica.state.nodes[self._name]
+        is_free = not is_held_by_other(node, greeting.instance, desk.now())
+        is_wanted = greeting.wants_orders and node.instance != greeting.instance
+        if is_free and is_wanted and self._has_credential() and desk.replica.state.level >= 4:
+            await desk.replica.propose(
+                TakeIdentity(
+                    at=desk.now(),
+                    by=f"node:{node.name}",
+                    name=node.name,
+                    instance=greeting.instance,
+                )
+            )
+        if (error := self._obstacle()) is not None:
+            desk.note_refused(self._name, greeting.disk, self._peer.address)
+            raise error
+        await desk.keys.confirm(self._name, self._peer.key_id, self._peer.address)
+        if self._peer.key_id and any(map(self._proves, desk.cluster_secrets[:1])):
+            await desk.keys.note_cluster_secret(self._name)
+
+    def _proves(self, cluster_secret: bytes) -> bool:
+        proof = cluster_secret_proof(cluster_secret, self._peer.secret)
+        return hmac.compare_digest(proof, self._greeting.secret_proof)
+
+    def _obstacle(self) -> CronCordError | None:
+        """Return why this connection may not act as the worker, by this member's state."""
+        name = self._name
+        if self._is_dismissed():
+            return Forbidden(f"{name} is no longer in the cluster")
+        if not self._has_credential():
+            if self._peer.key_id:
+                return InvalidKey(name)
+            return Unauthenticated(
+                f"the cluster secret is no longer accepted from the worker {name}",
+                hint="This data directory is a copy, or has lost worker.key. Move it away and join "
+                "with a new join token.",
+            )
+        if self._desk.replica.state.nodes[name].instance not in ("", self._greeting.instance):
+            return DuplicateNode(
+                f"another process is already running as the worker {name}",
+                hint="If this host has just rebooted, that clears within seconds. If its data "
+                "directory is a copy, stop CronCord, delete the directory and join under another name.",
+            )
+        return None
+
+    def _has_credential(self) -> bool:
+        state = self._desk.replica.state
+        identity = identity_of(state, self._name)
+        if not self._peer.key_id:
+            return identity.current is None and not worker_policy(state).requires_keys
+        keys = (identity.current, identity.pending)
+        return any(key is not None and key.id == self._peer.key_id for key in keys)
+
+    async def run(self) -> None:
+        """Send orders until the connection has lost its access; cancel to stop."""
+        news = asyncio.Event()
+        replica = self._desk.replica
+
+        def note(_: int, command: AnyCommand, __: Outcome) -> None:
+            if self._concerns(command):
+                news.set()
+
+        stops = (
+            replica.subscribe(note),
+            replica.on_restored(news.set),
+        )
+        try:
+            while not self._is_up_to_date:
+                try:
+                    await self._catch_up()
+                except CronCordError:  # nobody leads: what the worker has goes on to count
+                    await self._desk.clock.sleep(RETRY_SECONDS)
+            while self._obstacle() is None:
+                news.clear()
+                await self._tell_news()
+                await news.wait()
+                await self._desk.clock.sleep(TOGETHER_SECONDS)
+            if self._is_dismissed():
+                removed = replica.state.removed.get(self._greeting.disk)
+                await self._tell(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
+        finally:
+            for stop in stops:
+                stop()
+
+    def _concerns(self, command: AnyCommand) -> bool:
+        """Whether the command may change the worker's orders.
+
+        What another node says of its own runs does not, unless a run here waits for them. Each of many
+        nodes says it at the instant of a job that runs on all.
+        """
+        is_of_others = isinstance(command, _OF_OWN_RUNS) and command.node != self._name
+        return not is_of_others or self._book.holds_back
+
+    def leave(self) -> None:
+        """Note that the connection is gone: nobody feeds its outputs at present."""
+        for key in [key for key, by in self._desk.feeding.items() if by is self]:
+            del self._desk.feeding[key]
+            self._desk.logs.rest(key)
+
+    async def _catch_up(self) -> None:
+        await self._desk.replica.barrier()
+        self._is_up_to_date = True
+        await self._tell_news()
+
+    async def _tell_news(self) -> None:
+        async with self._telling:
+            if not (self._greeting.wants_orders and self._is_up_to_date) or self._obstacle():
+                return
+            state = self._desk.replica.state
+            orders = self._book.news(state, self._desk.members())
+            if orders is not None:
+                orders = msgspec.structs.replace(orders, member=self._desk.name)
+                await self._tell(self._cipher.for_worker(orders, state) if self._cipher else orders)
+
+    def _is_dismissed(self) -> bool:
+        """Whether the name is nobody's any more, or another machine's."""
+        state = self._desk.replica.state
+        node = state.nodes.get(self._name)
+        if node is None or not is_worker(node) or self._greeting.disk in state.removed:
+            return True
+        return node.disk not in {"", self._greeting.disk}
+
+    async def answer(self, asked: Asked) -> Answer:
+        """Do what the worker asks for. Raises AccessEnded."""
+        if self._obstacle() is not None:
+            raise AccessEnded
+        try:
+            value = await self._do(asked.question)
+        except CronCordError as error:
+            return Answer(number=asked.number, failure=failure_of(error))
+        return Answer(number=asked.number, value=msgspec.Raw(msgspec.msgpack.encode(value)))
+
+    async def _do(self, question: Question) -> object:
+        match question:
+            case Report():
+                vitals = own_vitals(
+                    question.vitals, self._desk.replica.state, self._name, self._desk.now()
+                )
+                self._desk.note(
+                    msgspec.structs.replace(
+                        vitals,
+                        member=self._desk.name,
+                        certificate_expires_at=self._peer.certificate_end,
+                    )
+                )
+                if not self._desk.replica.status().has_quorum:
+                    raise NoLeader(f"{self._desk.name} cannot reach a leader")
+                return milliseconds(self._desk.now())
+            case Propose():
+                return await self._propose(question.command)
+            case RenewKey():
+                return await self._next_key()
+            case CatchUp():
+                if self._greeting.wants_orders:
+                    await self._catch_up()
+                    if (error := self._obstacle()) is not None:  # its orders are outdated
+                        raise error
+                return None
+            case _:
+                return await self._do_with_output(question)
+
+    async def _next_key(self) -> NextKey:
+        key = await self._desk.keys.next_key(self._name, self._peer.key_id)
+        return NextKey(key and OwnKey(id=key.id, key=masked(key.key, self._peer.secret, key.id)))
+
+    async def _propose(self, data: bytes) -> Decided:
+        try:
+            command = decode_command(data)
+        except ValueError as error:
+            raise Malformed(f"invalid command: {error}") from error
+        command = own_command(command, self._name, self._greeting.disk, self._desk.now())
+        if isinstance(command, FinishRuns) and self._cipher is not None:
+            command = self._cipher.from_worker(command)
+        outcome = await self._desk.replica.propose(command)
+        if isinstance(command, PutNode):
+            await self._accept_labels_if_trusted()
+        await self._tell_news()
+        refusal = outcome.refusal
+        return Decided() if refusal is None else Decided(refusal.code, refusal.message)
+
+    async def _accept_labels_if_trusted(self) -> None:
+        """Let a worker with the cluster secret choose its labels: it could act as an admin anyway."""
+        desk, peer = self._desk, self._peer
+        node = desk.replica.state.nodes.get(self._name)
+        if node is None or node.requested_labels is None:
+            return
+        has_proof = any(map(self._proves, desk.cluster_secrets))
+        if (has_proof or not peer.key_id) and not worker_policy(desk.replica.state).requires_keys:
+            await desk.replica.propose(
+                AcceptLabels(
+                    at=desk.now(),
+                    by=f"node:{node.name}",
+                    name=node.name,
+                    labels=node.requested_labels,
+                )
+            )
+
+    async def _do_with_output(self, question: Question) -> object:
+        logs = self._desk.logs
+        match question:
+            case OpenOutput():
+                await self._require(may_write, question.key)
+                end = await logs.open(question.key, started_at=question.started_at)
+                self._desk.feeding[question.key] = self
+                return end
+            case AppendOutput():
+                await self._require(may_write, question.key)
+                return await logs.append(question.key, question.offset, question.frames)
+            case CloseOutput():
+                await self._require(may_write, question.key)
+                info = await logs.close(question.key)
+                self._desk.feeding.pop(question.key, None)
+                return info
+            case DeleteOutput():
+                keys = tuple(dict.fromkeys(question.keys))
+                for key in keys:
+                    await self._require(may_write, key)
+                await logs.delete(keys)
+                return None
+            case ReadOutput():
+                await self._require(may_read, question.key)
+                return await self._read(question)
+        raise Malformed(
+            f"{type(question).__name__} is only valid as the first message of a connection"
+        )
+
+    async def _require(
+        self, rule: Callable[[ClusterState, str, LogKey, FindRun], bool], key: LogKey
+    ) -> None:
+        replica, ended_run = self._desk.replica, self._desk.ended_run
+        if rule(replica.state, self._name, key, ended_run):
+            return
+        # The worker may have its orders from a member that is further ahead.
+        await replica.barrier()
+        if not rule(replica.state, self._name, key, ended_run):
+            raise Forbidden(
+                f"worker {self._name} has no access to the logs and artifacts of run {key.run_id[:64]}"
+            )
+
+    async def _read(self, question: ReadOutput) -> Pieces:
+        chunks: list[LogChunk] = []
+        size = 0
+        holders = tuple(dict.fromkeys(question.holders))
+        found = self._desk.logs.read(question.key, holders=holders, offset=question.offset)
+        async for chunk in found:
+            chunks.append(chunk)
+            size += len(chunk.data)
+            if size >= PIECES_BYTES:
+                break
+        return Pieces(tuple(chunks))

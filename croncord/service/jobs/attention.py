@@ -1,0 +1,120 @@
+"""Jobs that failed, or did not run when they should have, and have not succeeded since."""
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from heapq import heappush, heappushpop
+from typing import Final
+
+from sortedcontainers import SortedList
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.result import RunEntry
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import sees
+from croncord.service.schemas import Time, View
+from croncord.service.state_client import StateClient
+from croncord.state.commands import AnyCommand
+from croncord.state.failing_jobs import Failure, failure_of
+from croncord.state.state import Outcome
+
+FOR: Final = timedelta(hours=24)
+"""How long a failure needs attention."""
+_SHOWN: Final = 100
+
+_Rank = tuple[tuple[datetime, datetime, bool, int], str]
+"""The `order` of a run, and the id of its job."""
+
+
+class TroubledJob(View, frozen=True, kw_only=True):
+    """A job that is failing.
+
+    One of its runs in the last 24 hours failed, timed out, was lost or was missed, or its runs are
+    being dropped, and no run has succeeded since on that node. `summary` is a text such as "failed
+    on 1 of 4 nodes".
+    """
+
+    job: str
+    job_id: str
+    run: str
+    state: str
+    summary: str
+    nominal_time: Time
+
+
+class JobTroubles:
+    """Tracks the jobs that may be failing, so that a health check does not read all jobs."""
+
+    def __init__(self, state_client: StateClient) -> None:
+        self._state_client = state_client
+        self._candidates: dict[str, _Rank] = {}
+        """By job id, the rank of the job's newest run. None of its failures ranks higher."""
+        self._ranked: SortedList[_Rank] = SortedList()
+        state_client.replica.subscribe(self._applied)
+        state_client.replica.on_restored(self._restored)
+        self._restored()
+
+    def of(self, caller: Caller | None) -> list[TroubledJob]:
+        """Return the newest 100 that the caller may see. None stands for the node, which sees all."""
+        state, since = self._state_client.state, self._state_client.now() - FOR
+        newest: list[tuple[_Rank, Failure]] = []
+        deleted = []
+        for rank in reversed(self._ranked):
+            if len(newest) == _SHOWN and rank < newest[0][0]:
+                break
+            job_id = rank[1]
+            if job_id not in state.jobs:
+                deleted.append(job_id)
+            elif failure := self._failure(caller, job_id, since):
+                push = heappush if len(newest) < _SHOWN else heappushpop
+                push(newest, ((failure.run.order, job_id), failure))
+        self._look(deleted)
+        return [
+            TroubledJob(
+                job=state.jobs[job_id].name,
+                job_id=job_id,
+                run=failure.run.id,
+                state=failure.run.state,
+                summary=failure.text,
+                nominal_time=iso_utc(failure.run.nominal_time),
+            )
+            for (_, job_id), failure in sorted(newest, reverse=True)
+        ]
+
+    async def ids(self, caller: Caller) -> set[str]:
+        """Return the ids of all failing jobs that the caller may see."""
+        since = self._state_client.now() - FOR
+        candidates = paced(list(self._candidates))
+        return {job_id async for job_id in candidates if self._failure(caller, job_id, since)}
+
+    def _failure(self, caller: Caller | None, job_id: str, since: datetime) -> Failure | None:
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        if job is None or (caller is not None and not sees(caller, job)):
+            return None
+        return failure_of(state, job, state.result_of(job_id), since)
+
+    def _restored(self) -> None:
+        self._candidates, self._ranked = {}, SortedList()
+        self._look(self._state_client.state.recent)
+
+    def _applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+        self._look(dict.fromkeys(row.job_id for row in outcome.rows))
+
+    def _look(self, job_ids: Iterable[str]) -> None:
+        for job_id in job_ids:
+            if (old := self._candidates.pop(job_id, None)) is not None:
+                self._ranked.remove(old)
+            if runs := self._runs_if_candidate(job_id):
+                rank = self._candidates[job_id] = max(run.order for run in runs), job_id
+                self._ranked.add(rank)
+
+    def _runs_if_candidate(self, job_id: str) -> list[RunEntry]:
+        state = self._state_client.state
+        if (result := state.results.get(job_id)) is not None:
+            tables = result.latest, result.conclusive, result.dropped
+            return [run for it in tables for run in it.values()] if result.has_problems else []
+        rows = state.recent.get(job_id, ())
+        is_candidate = any(row.state is not RunState.SUCCEEDED for row in rows)
+        return [RunEntry.of(row) for row in rows] if is_candidate else []

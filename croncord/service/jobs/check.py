@@ -1,0 +1,272 @@
+"""A definition, looked at before it is saved: what is wrong, what is odd, what will happen."""
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Any
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.parameters import preset_values
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job, JobSpec, Value
+from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
+from croncord.protocol.vitals import NodeReport
+from croncord.schedule import clock_change_notes, reading_notes
+from croncord.schedule.explain import explain
+from croncord.service.auth.approval_permissions import AdminsOnly
+from croncord.service.auth.rbac import Caller, UserForbidden
+from croncord.service.auth.redaction import job_in_reach
+from croncord.service.auth.variable_permissions import settable_variables
+from croncord.service.concurrency_limit import Slots
+from croncord.service.jobs.dry_run import JobDraft
+from croncord.service.jobs.edits import tick_changes
+from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.script_check import ScriptFacts, script_facts
+from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.lookup import find_job, naming_errors, plainly_named, sees
+from croncord.service.patterns import PatternChecker
+from croncord.service.schemas import Json, View
+from croncord.service.state_client import StateClient
+from croncord.state.jobs_apply import TIMING_FIELDS
+from croncord.state.level_apply import NeedsUpgrade
+from croncord.state.state import ClusterState
+
+SHOWN_TIMES = 10
+_REFUSALS = (Invalid, Forbidden, Conflict, NotFound)
+_SYNTAX_CHECKS_AT_ONCE = 2
+
+SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
+"""Given a script and its language (`bash`, `sh`, `python`), finds wrong lines without running it."""
+
+
+class JobChanges(Value, frozen=True, kw_only=True):
+    """Changes to check. The jobs in `save` are saved by name, in order; then `delete` is applied.
+
+    `unchanged` names more jobs for which to report warnings.
+    """
+
+    save: tuple[dict[str, Any], ...] = ()
+    delete: tuple[str, ...] = ()
+    unchanged: tuple[str, ...] = ()
+
+
+class CheckedChange(View, frozen=True, kw_only=True):
+    """The result for one job. `error` and the HTTP `status` are null if the change is accepted.
+
+    `warnings` are those that apply after all changes.
+    """
+
+    job: str
+    error: str | None
+    status: int | None
+    warnings: list[str]
+
+
+class ChangesReport(View, frozen=True, kw_only=True):
+    """The result of checking changes, in the order `save`, `delete`, `unchanged`.
+
+    `complete` is false if you cannot edit any job. Then permissions, secrets and channels are not
+    checked.
+    """
+
+    complete: bool
+    items: list[CheckedChange]
+
+
+class JobCheck:
+    """Reports on definitions."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        check_syntax: SyntaxCheck | None,
+        node_reports: Callable[[], Sequence[NodeReport]],
+        patterns: PatternChecker,
+    ) -> None:
+        self._state_client = state_client
+        self._node_reports = node_reports
+        self._check_syntax = check_syntax
+        self._syntax_slots = Slots("script checks", _SYNTAX_CHECKS_AT_ONCE)
+        self._patterns = patterns
+        self._change_slots = Slots("job checks", 2)
+
+    async def warnings(self, caller: Caller, ref: str, *, stale: bool = False) -> list[str]:
+        """Return the warnings that currently apply to a saved job."""
+        state = await self._state_client.read(stale=stale)
+        job = job_in_reach(state, caller, find_job(state, caller, ref))
+        return await self._warner(caller).of(job.spec, job)
+
+    def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
+        """Whether the job depends on a job that the caller cannot see, by this node's own copy."""
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        return job is not None and job_in_reach(state, caller, job).spec.after != job.spec.after
+
+    def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
+        """Return the variables of a job that the caller may override, by this node's own copy."""
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        return settable_variables(state, caller, job.spec) if job is not None else ()
+
+    async def changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
+        """Check changes as if they were made one after another, without making them."""
+        caller.require("viewer")
+        async with self._change_slots.hold(caller.name):
+            await self._state_client.read()
+            return await self._changes(caller, changes)
+
+    async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
+        draft = JobDraft(self._state_client, self._patterns, caller)
+        items: list[CheckedChange] = []
+        accepted: dict[int, tuple[JobSpec, Job | None]] = {}
+
+        async def save(name: str, fields: Json) -> None:
+            old = draft.find(name)
+            spec = await self._patterns.read_job(caller, fields, old.spec if old else None)
+            await draft.save(spec, old)
+            accepted[len(items)] = spec, old
+
+        async def keep(name: str) -> None:
+            if job := draft.find(name):
+                accepted[len(items)] = job_in_reach(draft.state, caller, job).spec, job
+
+        async def attempt(name: str, change: Awaitable[None]) -> None:
+            message, status = None, None
+            try:
+                await change
+            except _REFUSALS as error:
+                message, status = error.message, error.status
+            items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
+
+        async for fields in paced(changes.save):
+            name = given if isinstance(given := fields.get("name"), str) else ""
+            await attempt(name, save(name, fields))
+        async for name in paced(changes.delete):
+            await attempt(name, draft.delete(name))
+        async for name in paced(changes.unchanged):
+            await attempt(name, keep(name))
+        warner = self._warner(caller, draft.state)
+        async for index, (spec, old) in paced(accepted.items()):
+            items[index].warnings.extend(await warner.of(spec, old))
+        return ChangesReport(complete=draft.is_complete, items=items)
+
+    def _warner(self, caller: Caller, draft: ClusterState | None = None) -> JobWarnings:
+        state, now = self._state_client.state, self._state_client.now()
+        return JobWarnings(state, caller, now, self._node_reports(), draft=draft)
+
+    async def report(self, caller: Caller, fields: Json, state: ClusterState) -> Json:
+        """Return `{valid, errors, warnings, next, description, notes, script, matching_nodes, placement, ticks}`.
+
+        `ticks` tells which appear and vanish within a day when it is saved over the job of that id,
+        else of that name. What can be told in spite of a wrong field is told: the next times need no name.
+        """
+        name = fields.get("name")
+        taken = state.job_named(name) if isinstance(name, str) else None
+        old = state.jobs.get(str(fields.get("id"))) or taken
+        stored = old.spec if old is not None and sees(caller, old) else None
+        errors, spec = await self._read(caller, fields, stored)
+        if taken is not None and taken.id != fields.get("id"):
+            errors.append(FieldError("name", f"job {taken.name!r} already exists"))
+        if stored is None:
+            old = None
+        if spec is not None:
+            spec = plainly_named(spec, old)
+            errors += naming_errors(spec, old)
+            errors += await self._patterns.value_errors(caller, preset_values(spec))
+            errors = errors or await self._saving_errors(caller, spec, old)
+        told: Json = {
+            "valid": not errors,
+            "errors": [{"field": e.field, "message": e.message} for e in errors],
+            "warnings": [],
+            "next": [],
+            "description": "",
+            "notes": [],
+            "script": await self._script(caller, fields.get("script")),
+            "matching_nodes": [],
+            "placement": "",
+            "ticks": None,
+        }
+        if spec is not None:
+            wrong = {e.field.partition(".")[0] for e in errors}
+            told |= await self._forecast(caller, spec, wrong, old)
+        return told
+
+    async def _saving_errors(
+        self, caller: Caller, spec: JobSpec, old: Job | None
+    ) -> list[FieldError]:
+        """Return why saving would refuse a well-formed definition."""
+        draft = JobDraft(self._state_client, self._patterns, caller)
+        try:
+            await draft.save(spec, draft.find(old.id) if old else None)
+        except _REFUSALS as error:
+            return field_errors(error, caller, spec.tags)
+        return []
+
+    async def _read(
+        self, caller: Caller, fields: Json, stored: JobSpec | None
+    ) -> tuple[list[FieldError], JobSpec | None]:
+        """Return the errors, and the definition with harmless values in place of wrong fields."""
+        try:
+            return [], await self._patterns.read_job(caller, fields, stored)
+        except Invalid as error:
+            errors = list(error.errors)
+        wrong = {e.field.partition(".")[0] for e in errors}
+        rest = {"name": "job", "script": "true"}
+        rest |= {name: value for name, value in fields.items() if name not in wrong}
+        try:
+            return errors, await self._patterns.read_job(caller, rest, stored)
+        except Invalid as error:
+            # Contradictions between fields show only now; there is no forecast then.
+            return errors + list(error.errors), None
+
+    async def _forecast(
+        self, caller: Caller, spec: JobSpec, wrong: set[str], old: Job | None
+    ) -> Json:
+        state, now = self._state_client.state, self._state_client.now()
+        warner = self._warner(caller)
+        told: Json = {"warnings": await warner.of(spec, old, wrong)}
+        if wrong.isdisjoint(TIMING_FIELDS):
+            told["ticks"] = tick_changes(spec, old, now)
+            told["next"] = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
+            key = old.id if old is not None else ""
+            notes = [
+                note
+                async for expr in paced(spec.schedule)
+                for note in (
+                    *reading_notes(expr, key),
+                    *clock_change_notes(expr, spec.timezone, now, spec.dst, hash_key=key),
+                )
+            ]
+            told["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
+            told["notes"] = list(dict.fromkeys(notes))
+        if "target" not in wrong:
+            where = placement(state, spec, old)
+            told["matching_nodes"], told["placement"] = where.matching, where.text
+        return told
+
+    async def _script(self, caller: Caller, script: object) -> Json:
+        text = script if isinstance(script, str) else ""
+        facts: ScriptFacts = script_facts(text)
+        findings = list(facts.findings)
+        if self._check_syntax is not None and facts.language and text.strip():
+            async with self._syntax_slots.hold(caller.name):
+                findings += await self._check_syntax(text, facts.language)
+        return {
+            "interpreter": facts.interpreter,
+            "lines": facts.lines,
+            "line_ends": facts.line_ends,
+            "findings": [{"line": line, "message": message} for line, message in findings],
+        }
+
+
+def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> list[FieldError]:
+    """Return why saving a job with those tags was refused, by the field that has to change."""
+    if isinstance(error, Invalid):
+        return list(error.errors)
+    if isinstance(error, UserForbidden):
+        field = "user"
+    elif isinstance(error, AdminsOnly):
+        field = "approver"
+    elif isinstance(error, Forbidden):
+        field = "target.labels" if caller.may_job("edit", tags) else "tags"
+    else:
+        field = "" if isinstance(error, NeedsUpgrade) else "name"
+    return [FieldError(field, f"{error.message}. {error.hint}" if error.hint else error.message)]

@@ -1,0 +1,145 @@
+"""Why a job does not run now, when it runs next, and which nodes it may run on."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from croncord.domain.fields import write_fields
+from croncord.domain.model import Job
+from croncord.domain.runs.explanation import Step, actor, span, when
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
+from croncord.protocol.vitals import NodeReport
+from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.next_allowed_time import OpenTicks, asked_for
+from croncord.service.runs.pending_reason import waits_for
+from croncord.service.schemas import Json, PlacementView, Time, View, iso
+from croncord.state.state import ClusterState
+
+_RUNS_TOLD = 20
+
+
+class NextView(View, frozen=True, kw_only=True):
+    """When and where a job runs next."""
+
+    at: Time | None
+    placement: PlacementView
+    text: str
+
+
+def next_json(state: ClusterState, job: Job) -> Json:
+    """Tell when the next run is and where it may go."""
+    where = placement(state, job.spec, job)
+    due, asked = OpenTicks().next(state, job), asked_for(state, job)
+    if asked is not None and (due is None or asked <= due):
+        due, text = asked, f"A manual run is scheduled for {when(asked)}."
+    elif due is None:
+        text = "No run is scheduled."
+        if job.next_due is not None and not job.spec.paused:
+            text = "No run is scheduled: the job's calendars block all upcoming scheduled times."
+    else:
+        target = job.spec.target
+        names = ", ".join(where.available)
+        if not where.available:
+            on = "but no node is available"
+        elif target.every_node:
+            on = f"on each of {names}"
+        else:
+            on = f"on one of {names} (selected by the {target.strategy} strategy)"
+        text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
+    view: Json = write_fields(NextView(at=iso(due), placement=where, text=text))
+    return view
+
+
+def standing(
+    state: ClusterState,
+    job: Job,
+    open_runs: Iterable[Run],
+    now: datetime,
+    *,
+    leader: str | None,
+    node_reports: Sequence[NodeReport] = (),
+) -> list[Step]:
+    """Say what keeps the job from running now, or that it runs."""
+    told = (
+        []
+        if leader
+        else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
+    )
+    told += _rules(state, job)
+    runs = sorted(open_runs, key=lambda run: run.id)
+    told += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_TOLD]]
+    if len(runs) > _RUNS_TOLD:
+        told.append(_plain(f"Showing {_RUNS_TOLD} of {len(runs)} active runs."))
+    if not told:
+        told.append(_idle(job, now))
+    return told
+
+
+def _rules(state: ClusterState, job: Job) -> Iterator[Step]:
+    if job.spec.paused:
+        by = f" by {actor(job.paused_by)}" if job.paused_by else ""
+        text = f"The job has been paused{by}"
+        if job.paused_by == "cluster":
+            text = f"The job failed {job.failures} times in a row and has been paused automatically"
+        since = f" since {when(job.paused_at)}" if job.paused_at else ""
+        yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
+    if state.paused:
+        yield _plain("The cluster is paused.", "cluster pause")
+    elif not (where := placement(state, job.spec, job)).available:
+        yield _plain(f"No node can run the job: {where.text}.", "target")
+
+
+def _run(
+    state: ClusterState,
+    run: Run,
+    now: datetime,
+    leader: str | None,
+    node_reports: Sequence[NodeReport],
+) -> Step:
+    if run.state is RunState.RUNNING:
+        since = run.started_at or run.claimed_at
+        text = f"Run {run.id} is running on {run.node}"
+        text += f" since {when(since)}." if since else "."
+        return Step(at=since, text=text, node=run.node)
+    return waits_for(state, run, now, leader, node_reports)
+
+
+def _idle(job: Job, now: datetime) -> Step:
+    due = job.next_due
+    if due is not None and due > now:
+        wait = span(round((due - now).total_seconds()))
+        text = f"No run is due now. The next scheduled time is {when(due)}, in {wait}."
+        return Step(at=due, text=text, rule="schedule")
+    if due is not None:
+        return Step(
+            at=due,
+            text=f"The leader is processing the run scheduled for {when(due)}.",
+            rule="schedule",
+        )
+    if job.spec.after or job.rights.suspended:
+        return _plain(_dependency_text(job), "after")
+    if job.spec.schedule == ("@manual",):
+        return _plain(
+            "The job has no schedule. It runs only when a user, a webhook or an upstream job starts it.",
+            "schedule",
+        )
+    return _plain("The schedule has no future run times.", "schedule")
+
+
+def _dependency_text(job: Job) -> str:
+    if job.rights.suspended:
+        return (
+            "A dependency of the job is suspended, because the upstream job was deleted or moved "
+            "to another team. That job no longer starts this one."
+        )
+    names = ", ".join(dict.fromkeys(dependency.job for dependency in job.spec.after))
+    if job.spec.after_mode == "all":
+        return (
+            f"The job runs after all of its upstream jobs ({names}) have finished in the same "
+            "workflow."
+        )
+    return f"The job runs after an upstream job ({names}) finishes."
+
+
+def _plain(text: str, rule: str | None = None) -> Step:
+    return Step(at=None, text=text, rule=rule)

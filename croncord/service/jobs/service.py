@@ -1,0 +1,443 @@
+"""Jobs: create, read, change, delete, start by hand."""
+
+import secrets
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from itertools import accumulate
+from typing import Any
+
+from croncord.clock.pacing import checkpoint, paced
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import Token
+from croncord.domain.fields import utc_milliseconds
+from croncord.domain.jobs.eligibility import exclusions, may_run
+from croncord.domain.jobs.input_fields import expand_short_forms
+from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
+from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import GivenSecret, run_id
+from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
+from croncord.protocol.ports import Vault
+from croncord.protocol.vitals import NodeReport
+from croncord.schedule.instants import instant_in
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import job_in_reach
+from croncord.service.auth.variable_permissions import require_variables
+from croncord.service.filters import Values, values_of
+from croncord.service.idempotency import handling_repetition
+from croncord.service.jobs.check import JobCheck, SyntaxCheck
+from croncord.service.jobs.edits import version_rows
+from croncord.service.jobs.filters import JobFilter
+from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.next_allowed_time import OpenTicks
+from croncord.service.jobs.saving import delete_job, save_job
+from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
+from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of, sees
+from croncord.service.paging import page, page_in_order
+from croncord.service.patterns import PatternChecker
+from croncord.service.runs.input_files import Files, GivenFilesService
+from croncord.service.runs.parameters import run_values
+from croncord.service.runs.request import RepeatedRuns, RunRequest
+from croncord.service.runs.service import RunService
+from croncord.service.schemas import (
+    Json,
+    ListedSpecs,
+    Rows,
+    count_states,
+    facts_json,
+    job_state,
+    spec_json,
+)
+from croncord.service.state_client import StateClient, again_if_deposed
+from croncord.state.accounts import find_account
+from croncord.state.commands import PauseJob, TriggerRun
+from croncord.state.job_versions import VERSIONS_KEPT
+from croncord.state.state import ClusterState
+
+
+def merge_patch(target: Any, patch: Any) -> Any:
+    """Return the target with the patch applied: null removes, objects merge, all else replaces."""
+    if not isinstance(patch, Mapping):
+        return patch
+    merged = dict(target) if isinstance(target, Mapping) else {}
+    for name, value in patch.items():
+        if value is None:
+            merged.pop(name, None)
+        else:
+            merged[name] = merge_patch(merged.get(name), value)
+    return merged
+
+
+PREVIEW_MAX = 100
+PAGE_SCRIPT_CHARACTERS = 2 * 2**20
+_BATCH = 50
+JOB_STATES = tuple(dict.fromkeys(("paused", "running", "waiting", *map(str, RunState))))
+
+
+class JobService:
+    """What people do with jobs."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        runs: RunService,
+        check_syntax: SyntaxCheck | None,
+        node_reports: Callable[[], Sequence[NodeReport]],
+        *,
+        given_files: GivenFilesService,
+        patterns: PatternChecker,
+        policy: SecurityPolicy,
+        vault: Vault | None = None,
+    ) -> None:
+        self._state_client = state_client
+        self._given_files = given_files
+        self._patterns = patterns
+        self._policy = policy
+        self._vault = vault
+        self._runs = runs
+        self.checks = JobCheck(state_client, check_syntax, node_reports, patterns)
+        self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
+        self._open_ticks = OpenTicks()
+        self._listed = ListedSpecs()
+
+    # Reading
+
+    async def list(
+        self,
+        caller: Caller,
+        *,
+        q: str = "",
+        tag: Values = "",
+        state: Values = "",
+        node: Values = "",
+        paused: bool | None = None,
+        sort: str = "name",
+        limit: int = 100,
+        cursor: str = "",
+        with_scripts: bool = False,
+        stale: bool = False,
+    ) -> Json:
+        """Return a page of jobs: `{items, next_cursor, total, states}`.
+
+        All words of `q` must occur in name, description, owner, tags, schedule, time zone or the
+        beginning of the script. A job must have every `tag`, be allowed on every `node`, and be in
+        any `state`. `sort` may begin with `-`.
+        `states` counts the jobs that all but `state` would keep, by state. A page `with_scripts`
+        ends early if the scripts are long.
+        """
+        caller.require("viewer")
+        wanted_states = values_of(state)
+        if unknown := [it for it in wanted_states if it not in JOB_STATES]:
+            raise _not_one_of("state", unknown[0], JOB_STATES)
+        key = sort.removeprefix("-")
+        if key not in SORTS:
+            raise _not_one_of("sort", sort, (*SORTS, *(f"-{name}" for name in SORTS)))
+        agreed = await self._state_client.read(stale=stale)
+        if unknown := [it for it in values_of(node) if it not in agreed.nodes]:
+            raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
+        nodes = [agreed.nodes[name] for name in values_of(node)]
+        job_ids = job_ids_with_tags(agreed, caller, values_of(tag))
+        wanted = JobFilter(q.lower().split(), nodes, paused)
+        if is_kept(agreed, key, job_ids) and wanted.is_empty and not wanted_states:
+            paging = partial(page_in_order, partial(follow, agreed, sort, job_ids), cursor=cursor)
+            total = len(agreed.jobs if job_ids is None else job_ids)
+            by_state = count_states(agreed, job_ids)
+        else:
+            entries, by_state = await self._search(agreed, job_ids, wanted, wanted_states, key)
+            paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
+            total = len(entries)
+        shown, next_cursor = paging(limit=limit)
+        if with_scripts and (fitting := _within_script_limit(shown)) < len(shown):
+            shown, next_cursor = paging(limit=fitting)
+        items = [
+            self._list_item(caller, job, agreed)
+            | ({"script": job.spec.script} if with_scripts else {})
+            async for job in paced(shown)
+        ]
+        return {"items": items, "next_cursor": next_cursor, "total": total, "states": by_state}
+
+    async def _search(
+        self,
+        state: ClusterState,
+        job_ids: frozenset[str] | None,
+        wanted: JobFilter,
+        wanted_states: Collection[str],
+        sort: str,
+    ) -> tuple[Sequence[Entry], dict[str, int]]:
+        """Return the jobs that match, and by state the number of those that match `wanted`."""
+        jobs = jobs_of(state, job_ids)
+        entries: list[Entry] = []
+        by_state: Counter[str] = Counter()
+        for start in range(0, len(jobs), _BATCH):
+            for job in wanted.matching(jobs[start : start + _BATCH]):
+                its_state = job_state(state, job)
+                by_state[its_state] += 1
+                if not wanted_states or its_state in wanted_states:
+                    entries.append((sort_key(job, sort, state, self._open_ticks), job.id, job))
+            await checkpoint()
+        return entries, dict(by_state)
+
+    async def selected(self, caller: Caller, job_ids: Collection[str]) -> Rows:
+        """Return those of the jobs that the caller may see as `list` returns them, by name."""
+        caller.require("viewer")
+        agreed = await self._state_client.read()
+        found = (agreed.jobs.get(job_id) for job_id in {*job_ids})
+        jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
+        return [self._list_item(caller, job, agreed) async for job in paced(jobs)]
+
+    def _list_item(self, caller: Caller, job: Job, state: ClusterState) -> Json:
+        facts = facts_json(job, state, next_run=self._open_ticks.next(state, job))
+        return self._listed.of(job_in_reach(state, caller, job)) | facts
+
+    async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> Json:
+        """Return a job by name or id."""
+        agreed = await self._state_client.read(stale=stale)
+        return self._shown(caller, find_job(agreed, caller, ref), agreed)
+
+    async def versions(self, caller: Caller, ref: str) -> Rows:
+        """Return the definitions that are kept, newest first, each with what it changed."""
+        agreed = await self._state_client.read()
+        kept = agreed.versions.get(find_job(agreed, caller, ref).id, ())
+        return version_rows([job_in_reach(agreed, caller, job) for job in kept])
+
+    def preview(
+        self, expr: str, tz: str, *, after: datetime | None = None, n: int = 10, dst: str = "cron"
+    ) -> Preview:
+        """Return the next times of an expression, in English and with notes."""
+        if not 1 <= n <= PREVIEW_MAX:
+            raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
+        return preview(expr, tz, after or self._state_client.now(), n, dst)
+
+    async def validate(self, caller: Caller, fields: Json) -> Json:
+        """Check a definition as create would, without creating."""
+        caller.require("viewer")
+        return await self.checks.report(caller, fields, await self._state_client.read())
+
+    # Changing
+
+    async def create(self, caller: Caller, fields: Json) -> Json:
+        """Create a job. Raises Invalid, and Conflict when the name is taken."""
+        caller.require_some_job("edit")
+        spec = await self._patterns.read_job(caller, fields)
+        return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
+
+    async def replace(
+        self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
+    ) -> Json:
+        """Replace a job's definition, or create it under the name `ref`; with `if_match` 0 only that."""
+        old = find_job(await self._state_client.read(), caller, ref, "edit", missing_ok=True)
+        if old is not None:
+            spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
+            return await self._put(caller, old.id, spec, expect_version=if_match)
+        if if_match:
+            raise VersionChanged(
+                "the job does not exist", hint="Omit the If-Match header to create the job."
+            )
+        spec = await self._patterns.read_job(caller, {"name": ref} | fields)
+        if spec.name != ref:
+            message = f"is {spec.name!r} in the request body but {ref!r} in the URL"
+            raise Invalid([FieldError("name", message)])
+        return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
+
+    async def patch(
+        self, caller: Caller, ref: str, patch: Json, *, if_match: int | None = None
+    ) -> Json:
+        """Change some fields by a JSON merge patch (RFC 7396); null gives the default back."""
+        caller.require_some_job("edit")
+        if fixed := [name for name in patch if name in READ_ONLY]:
+            raise Invalid([FieldError(name, "is read-only") for name in fixed])
+        job = find_job(await self._state_client.read(), caller, ref, "edit")
+        fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
+        spec = await self._patterns.read_job(caller, fields, job.spec)
+        expect = job.version if if_match is None else if_match
+        return await self._put(caller, job.id, spec, expect_version=expect)
+
+    async def set_script(
+        self, caller: Caller, ref: str, data: bytes, *, if_match: int | None = None
+    ) -> Json:
+        """Replace the script by the bytes of a file."""
+        return await self.patch(caller, ref, {"script": decode_script(data)}, if_match=if_match)
+
+    async def restore(
+        self, caller: Caller, ref: str, version: int, *, if_match: int | None = None
+    ) -> Json:
+        """Save a definition that is kept as the newest version; whether it is paused stays.
+
+        Raises NotFound when that version is kept no more.
+        """
+        agreed = await self._state_client.read()
+        job = find_job(agreed, caller, ref, "edit")
+        old = agreed.job_version(job.id, version)
+        if old is None:
+            hint = (
+                f"Only the last {VERSIONS_KEPT} versions are retained. Check the job's version "
+                "history."
+            )
+            raise NotFound(f"version {version} of job {job.name!r} not found", hint=hint)
+        seen = job_in_reach(agreed, caller, old).spec
+        fields = spec_json(seen) | {"paused": job.spec.paused}
+        spec = await self._patterns.read_job(caller, fields, seen)
+        expect = job.version if if_match is None else if_match
+        return await self._put(caller, job.id, spec, expect_version=expect)
+
+    async def delete(
+        self, caller: Caller, ref: str, *, kill: bool = False, if_match: int | None = None
+    ) -> None:
+        """Delete a job; with `kill` what runs is ended too."""
+        job = find_job(await self._state_client.read(), caller, ref, "edit")
+        await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
+
+    async def pause(self, caller: Caller, ref: str) -> Json:
+        """Skip the job's ticks from now on."""
+        return await self._set_paused(caller, ref, paused=True)
+
+    async def resume(self, caller: Caller, ref: str) -> Json:
+        """Launch the job's ticks again."""
+        return await self._set_paused(caller, ref, paused=False)
+
+    @again_if_deposed
+    async def run(
+        self,
+        caller: Caller,
+        ref: str,
+        *,
+        environment: dict[str, str] | None = None,
+        parameters: Mapping[str, Any] | None = None,
+        files: Files | None = None,
+        like: str = "",
+        node: str = "",
+        idempotency_key: str = "",
+        fire_dependents: bool = True,
+        address_id: str = "",
+        at: str = "",
+    ) -> Json:
+        """Start the job now, or `at` a time, and return the run; the same idempotency key gives the first run.
+
+        `parameters` answers what the job asks for: text, numbers or truth values by name. `environment`
+        gives other values to the job's own variables; more takes who may edit the job. `files` are for
+        parameters that ask for one; files and secret parameters that are not given come from the run `like`.
+        An every-node job gets a run per matching node; the first is returned. Raises Invalid for a known
+        key with a different request.
+        """
+        agreed = await self._state_client.read(for_change=True)
+        job = find_job(agreed, caller, ref, "run")
+        request = RunRequest(environment or {}, parameters or {}, node, at, fire_dependents)
+        if idempotency_key and f"{job.id}/{idempotency_key}" in agreed.keys:
+            return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
+        require_variables(agreed, caller, job, environment or {}, parameters, files)
+        errors = list(environment_errors(environment or {}))
+        on = agreed.nodes.get(node)
+        if node and on is None:
+            errors.append(FieldError("node", f"node {node[:128]!r} not found"))
+        elif on is not None and not may_run(job, on):
+            cause = exclusions(job.spec.target, job.trusted_tags, [on])
+            errors.append(FieldError("node", cause or f"{node!r} does not match the job's target"))
+        if len(idempotency_key) > 128 or not idempotency_key.isprintable():
+            errors.append(FieldError("idempotency_key", "must be at most 128 printable characters"))
+        if errors:
+            raise Invalid(errors)
+        run_at = self._later(at, job) if at else None
+        if run_at is not None:
+            self._check_token_age(caller, run_at)
+        files = files or {}
+        kept: tuple[GivenSecret, ...] = ()
+        if like:
+            earlier = self._runs.row(agreed, caller, like, "run")
+            files = await self._given_files.of_earlier(earlier, job.spec, files)
+            # Another job's script must never receive them.
+            kept = earlier.secrets if earlier.job_id == job.id else ()
+        values = await run_values(
+            job.spec,
+            self._vault,
+            environment or {},
+            parameters or {},
+            patterns=self._patterns,
+            caller=caller,
+            kept=kept,
+            files=files,
+        )
+        # Files are stored under the run's ID, which a concurrent request with the same key must not get.
+        key = f"manual:{idempotency_key if idempotency_key and not files else secrets.token_hex(8)}"
+        new_id = run_id(job.id, run_at or self._state_client.now(), key, node)
+        async with self._given_files.kept_for(new_id, files) as given:
+            digest = await self._repeats.digest(idempotency_key, request, given)
+            with handling_repetition(enabled=bool(idempotency_key)):
+                value = await self._state_client.propose(
+                    lambda at: TriggerRun(
+                        at=at,
+                        by=caller.name,
+                        job_id=job.id,
+                        run_id=new_id if given else run_id(job.id, run_at or at, key, node),
+                        run_at=run_at,
+                        environment=values.environment,
+                        secrets=values.secrets,
+                        given=given,
+                        node=node,
+                        idempotency_key=idempotency_key,
+                        request_digest=digest,
+                        fire_dependents=fire_dependents,
+                        address_id=address_id,
+                    )
+                )
+        return self._runs.started(caller, value)
+
+    def _later(self, text: str, job: Job) -> datetime:
+        """Read a time to come; without an offset it is on the clock of the job's zone."""
+        at = utc_milliseconds(instant_in(text, job.spec.timezone, field="at"))
+        if at <= self._state_client.now():
+            raise Invalid(
+                [FieldError("at", f"{text[:64]} is in the past; omit the time to run the job now")]
+            )
+        return at
+
+    def _check_token_age(self, caller: Caller, run_at: datetime) -> None:
+        """Raise Conflict if the caller's token is too old by then, which the state cannot know."""
+        token = find_account(self._state_client.state, caller.name)
+        if not isinstance(token, Token):
+            return
+        limit = self._policy.latest_expiry(token.rotated_at or token.created_at)
+        if limit is not None and limit <= run_at:
+            raise Conflict(
+                f"{caller.name} reaches its maximum age on {iso_utc(limit)}, before the run is due",
+                hint="Choose an earlier time, or request the run as a user. Tokens work for "
+                f"{self._policy.token_max_age_days} days after they are created or rotated.",
+            )
+
+    async def _put(
+        self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None
+    ) -> Json:
+        job = await save_job(
+            self._state_client,
+            self._patterns,
+            caller,
+            job_id,
+            spec,
+            expect_version=expect_version,
+            cluster=self._state_client,
+        )
+        return self._shown(caller, job, self._state_client.state)
+
+    async def _set_paused(self, caller: Caller, ref: str, *, paused: bool) -> Json:
+        job = find_job(await self._state_client.read(), caller, ref, "run")
+        changed: Job = await self._state_client.propose(
+            lambda at: PauseJob(at=at, by=caller.name, job_id=job.id, paused=paused)
+        )
+        return self._shown(caller, changed, self._state_client.state)
+
+    def _shown(self, caller: Caller, job: Job, state: ClusterState) -> Json:
+        next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
+        facts = facts_json(job, state, next_run=next_run, where=where)
+        return spec_json(job_in_reach(state, caller, job).spec) | facts
+
+
+def _within_script_limit(jobs: Sequence[Job]) -> int:
+    """Return how many of the first jobs fit on a page with their scripts; at least one."""
+    totals = accumulate(len(job.spec.script) for job in jobs)
+    return max(1, sum(total <= PAGE_SCRIPT_CHARACTERS for total in totals))
+
+
+def _not_one_of(field: str, value: str, allowed: Iterable[str]) -> Invalid:
+    return Invalid([FieldError(field, f"{value[:64]!r} is not one of {', '.join(allowed)}")])

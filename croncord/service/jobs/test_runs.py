@@ -1,0 +1,108 @@
+"""Trial runs: a job runs once before it is saved, so that one sees what its script does."""
+
+import secrets
+from typing import Final
+
+import msgspec
+
+from croncord.domain.model import MEGABYTE, JobSpec
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import run_id
+from croncord.errors import Conflict
+from croncord.service.auth.approval_permissions import require_test_run
+from croncord.service.auth.job_permissions import require_definition
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import find_job
+from croncord.service.patterns import PatternChecker
+from croncord.service.runs.service import RunService
+from croncord.service.schemas import Json
+from croncord.service.state_client import StateClient
+from croncord.state.trial_commands import TryJob
+
+TRIAL_SECONDS: Final = 900
+TRIAL_BYTES: Final = 4 * MEGABYTE
+"""Of output, and of files that it leaves."""
+TRIALS_AT_ONCE: Final = 20
+"""For each user or API token."""
+_START_SECONDS: Final = 30
+"""Who tries something waits for it: a node that is free later is too late."""
+_NEEDLESS: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
+
+
+class TrialService:
+    """Runs definitions that are not saved."""
+
+    def __init__(
+        self, state_client: StateClient, runs: RunService, patterns: PatternChecker
+    ) -> None:
+        self._patterns = patterns
+        self._state_client = state_client
+        self._runs = runs
+
+    async def start(self, caller: Caller, fields: Json) -> Json:
+        """Run a definition once on a node that it allows, and return the run.
+
+        It needs no name and no schedule yet. With the `id` of a job, else with its name, it may use what
+        that job may. Raises Invalid, Forbidden, and Conflict when too many run already.
+        """
+        caller.require_some_job("edit")
+        agreed = await self._state_client.read()
+        named = {**fields, "name": fields.get("name") or "new job"}
+        spec = await self._patterns.read_job(caller, _unscheduled(named))
+        ref = str(fields.get("id") or fields.get("name") or "")
+        old = find_job(agreed, caller, ref, "edit", missing_ok=True)
+        rights = require_definition(self._state_client, caller, spec, old)
+        caller.require_job("run", spec.tags)
+        require_test_run(old)
+        trials = sum(
+            run.trigger is Trigger.TRIAL and run.by == caller.name
+            for run in agreed.open_runs.values()
+        )
+        if trials >= TRIALS_AT_ONCE:
+            raise Conflict(
+                f"too many test runs: {trials} are already active for {caller.name}",
+                hint="Wait for a test run to finish, or kill one.",
+            )
+        job_id = secrets.token_hex(8)
+        value = await self._state_client.propose(
+            lambda at: TryJob(
+                at=at,
+                by=caller.name,
+                job_id=job_id,
+                run_id=run_id(job_id, at, "trial"),
+                spec=_within_limits(spec),
+                rights=rights,
+            )
+        )
+        return self._runs.started(caller, value)
+
+
+def _unscheduled(fields: Json) -> Json:
+    """Return the definition without what only counts for runs that nobody starts."""
+    parameters = fields.get("parameters")
+    if isinstance(parameters, list):
+        parameters = [
+            {name: value for name, value in it.items() if name != "by_schedule"}
+            if isinstance(it, dict)
+            else it
+            for it in parameters
+        ]
+        fields = {**fields, "parameters": parameters}
+    return {**fields, **_NEEDLESS}
+
+
+def _within_limits(spec: JobSpec) -> JobSpec:
+    """Return the definition as it is tried: once, on one node, and not for long."""
+    replace = msgspec.structs.replace
+    limits = spec.limits
+    return replace(
+        spec,
+        target=replace(spec.target, every_node=False),
+        timeout_seconds=min(spec.timeout_seconds or TRIAL_SECONDS, TRIAL_SECONDS),
+        misfire=replace(spec.misfire, window_seconds=_START_SECONDS),
+        limits=replace(
+            limits,
+            log_bytes=min(limits.log_bytes, TRIAL_BYTES),
+            files_bytes=min(limits.files_bytes, TRIAL_BYTES),
+        ),
+    )

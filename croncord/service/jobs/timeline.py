@@ -1,0 +1,149 @@
+"""The half-days around now: how runs ended, and which launches are planned.
+
+Both are counted when somebody looks, and seldom enough to cost next to nothing: every few seconds in a
+small cluster, once a minute in a large one. The ticks of a schedule are worked out once an hour. Who looks
+while they are counted anew gets the counts of before.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Generic, TypeVar
+
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.protocol.ports import Ledger
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.next_allowed_time import OpenTicks
+from croncord.service.jobs.planned_runs import PlannedRuns
+from croncord.service.jobs.upcoming import coming
+from croncord.service.lookup import job_ids_in_reach, seen_jobs
+from croncord.service.schemas import Json
+from croncord.service.state_client import StateClient
+
+FRESH_SECONDS = (5.0, 60.0)
+"""How long a count is good, at least and at most; between them a hundred times what it took."""
+PAST_HOURS = 12
+STEP_MINUTES = 30
+_REACHES_MAX = 50
+
+T = TypeVar("T")
+Reach = tuple[Grant, ...]
+
+
+class Remembered(Generic[T]):
+    """A value that is worked out again in the background once it is old."""
+
+    def __init__(self, state_client: StateClient, work_out: Callable[[], Awaitable[T]]) -> None:
+        self._monotonic = state_client.clock.monotonic
+        self._work_out = work_out
+        self._value: T | None = None
+        self._at = 0.0
+        self._fresh_seconds = 0.0
+        self._task: asyncio.Task[None] | None = None
+
+    async def get(self) -> T:
+        """Return the value; only the first time this waits."""
+        is_old = self._value is None or self._monotonic() - self._at >= self._fresh_seconds
+        if is_old and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._renew())
+        while self._value is None and self._task is not None:
+            await asyncio.shield(self._task)
+        assert self._value is not None
+        return self._value
+
+    def forget(self) -> None:
+        """Work it out anew for the next who asks."""
+        self._value = None
+
+    async def _renew(self) -> None:
+        begun = self._monotonic()
+        self._value = await self._work_out()
+        self._at = self._monotonic()
+        least, most = FRESH_SECONDS
+        self._fresh_seconds = min(max(least, 100 * (self._at - begun)), most)
+
+
+class TimelineService:
+    """Counts for pictures of the time around now."""
+
+    def __init__(self, state_client: StateClient, ledger: Ledger) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._open_ticks = OpenTicks()
+        self._seen: OrderedDict[Reach, tuple[Remembered[Json], Remembered[Json]]] = OrderedDict()
+        """Counts by who may see what, those asked for last at the end."""
+        self._planned: PlannedRuns | None = None
+
+    async def past(self, caller: Caller) -> Json:
+        """Return `{since, step_minutes, steps, is_partial}`: final rows of twelve hours by state.
+
+        Each of `steps` is `{at, states: {state: count}}`. `is_partial` is always false.
+        """
+        caller.require("viewer")
+        return await self._of(caller)[0].get()
+
+    async def ahead(self, caller: Caller) -> Json:
+        """Return `{since, minutes, often, collisions}`: planned launches of the next 25 hours.
+
+        `minutes` counts launches minute by minute from `since`, a full hour. `often` jobs run more
+        than once a minute and are left out. `collisions` are the fullest minutes, as
+        `{at, times, launches, jobs: [{id, name, schedule}]}`; the same jobs at several `times` are told
+        once. Paused jobs and closed calendars count not.
+        """
+        caller.require("viewer")
+        return await self._of(caller)[1].get()
+
+    async def coming(self, caller: Caller) -> Json:
+        """Return what starts next, from this node's own copy: `{seldom, often}`."""
+        caller.require("viewer")
+        state, now = self._state_client.state, self._state_client.now()
+        return await coming(state, caller, now, self._open_ticks)
+
+    def forget_plan(self) -> None:
+        """Count what is ahead anew: somebody on this node changed schedules and wants to see it."""
+        for _, ahead in self._seen.values():
+            ahead.forget()
+
+    def _of(self, caller: Caller) -> tuple[Remembered[Json], Remembered[Json]]:
+        reach = caller.grants if caller.is_limited else ()
+        if reach not in self._seen:
+            self._seen[reach] = (
+                Remembered(self._state_client, partial(self._count_past, caller)),
+                Remembered(self._state_client, partial(self._count_ahead, caller)),
+            )
+            if len(self._seen) > _REACHES_MAX:
+                self._seen.popitem(last=False)
+        self._seen.move_to_end(reach)
+        return self._seen[reach]
+
+    async def _count_past(self, caller: Caller) -> Json:
+        step = timedelta(minutes=STEP_MINUTES)
+        now = self._state_client.now()
+        end = _floor(now, STEP_MINUTES) + step
+        since = end - timedelta(hours=PAST_HOURS)
+        edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
+        job_ids = job_ids_in_reach(self._state_client.state, caller)
+        counts = await self._ledger.count_states(edges, job_ids)
+        steps = [
+            {"at": iso_utc(since + index * step), "states": dict(count)}
+            for index, count in enumerate(counts)
+        ]
+        return {
+            "since": iso_utc(since),
+            "step_minutes": STEP_MINUTES,
+            "steps": steps,
+            "is_partial": False,
+        }
+
+    async def _count_ahead(self, caller: Caller) -> Json:
+        state, now = self._state_client.state, self._state_client.now()
+        if self._planned is None or self._planned.hour != _floor(now, 60):
+            self._planned = PlannedRuns(_floor(now, 60))
+        return await self._planned.count(state, seen_jobs(state, caller), now)
+
+
+def _floor(at: datetime, minutes: int) -> datetime:
+    return at.replace(minute=at.minute // minutes * minutes, second=0, microsecond=0)

@@ -1,0 +1,132 @@
+"""What starts next: one by one what starts seldom, and by their pace jobs that start all the time."""
+
+from contextlib import aclosing
+from datetime import datetime, timedelta
+from heapq import nsmallest
+from operator import itemgetter
+
+import msgspec
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.scheduled_times import pace
+from croncord.domain.model import Job
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.next_allowed_time import OpenTicks
+from croncord.service.lookup import job_ids_in_reach, sees
+from croncord.service.schemas import Json, Time, View
+from croncord.state.state import ClusterState
+
+OFTEN_SECONDS = 3600
+"""Jobs with no more than this between two ticks start often."""
+_SELDOM_TOLD, _NAMED = 8, 3
+_BATCH = 50
+
+
+class NextJob(View, frozen=True, kw_only=True):
+    """A job and its next scheduled time."""
+
+    id: str
+    name: str
+    schedule: list[str]
+    timezone: str
+    at: Time
+
+
+class Pace(View, frozen=True, kw_only=True):
+    """A group of jobs that run at the same interval. `jobs` lists the next three to run."""
+
+    every_seconds: int
+    total: int
+    jobs: list[NextJob]
+    """The next three of them."""
+
+
+class Coming(View, frozen=True, kw_only=True):
+    """Upcoming runs.
+
+    `often` groups the jobs that run at least hourly by interval. `seldom` lists up to eight other
+    upcoming runs.
+    """
+
+    seldom: list[NextJob]
+    """The next eight of the jobs with more than an hour between their ticks, and of runs asked for. While
+    there are fewer, also others that are due after the hour."""
+    often: list[Pace]
+    """The others that are due within the hour, by pace, the fastest first."""
+
+
+async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks) -> Json:
+    """Return the next runs.
+
+    Looks an hour ahead, and further until enough infrequent jobs are found, so the cost follows what
+    is due and not the number of jobs.
+    """
+    seldom: list[NextJob] = []
+    later: list[NextJob] = []
+    often: dict[int, list[tuple[datetime, str, Job]]] = {}
+    # With a minute more: a tick is decided before it is due, and then the next one counts.
+    hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
+    async with aclosing(open_ticks.in_order(state, job_ids_in_reach(state, caller))) as due:
+        count = 0
+        async for at, job in due:
+            if at > hour_ahead and len(seldom) >= _SELDOM_TOLD:
+                break
+            count += 1
+            if count % _BATCH == 0:
+                await checkpoint()
+            spec = job.spec
+            seconds = pace(spec.schedule, spec.timezone)
+            if seconds is not None and seconds <= OFTEN_SECONDS and at <= hour_ahead:
+                often.setdefault(seconds, []).append((at, spec.name, job))
+                continue
+            found = seldom if seconds is None or seconds > OFTEN_SECONDS else later
+            if len(found) < _SELDOM_TOLD:
+                found.append(_told(job, at))
+    seldom = nsmallest(_SELDOM_TOLD, [*seldom, *_asked_for(state, caller)], key=_order)
+    seldom += later[: _SELDOM_TOLD - len(seldom)]
+    view = Coming(
+        seldom=sorted(seldom, key=_order),
+        often=[
+            Pace(
+                every_seconds=seconds,
+                total=len(jobs),
+                jobs=[
+                    _told(job, at) for at, _, job in nsmallest(_NAMED, jobs, key=itemgetter(0, 1))
+                ],
+            )
+            for seconds, jobs in sorted(often.items())
+        ],
+    )
+    fields: Json = write_fields(view)
+    return fields
+
+
+def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
+    """Return runs that wait for a time that somebody asked for."""
+    later = [run for job_id in state.jobs_with_later_runs() for run in state.later_runs(job_id)]
+    jobs = ((run, state.jobs.get(run.job_id)) for run in later)
+    seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
+    first = nsmallest(_SELDOM_TOLD, seen, key=lambda it: (it[1], it[0].name))
+    return [_once(job, at) for job, at in first]
+
+
+def _once(job: Job, at: datetime) -> NextJob:
+    """Return a run that was asked for; the job's own schedule does not say why it is due."""
+    schedule = [f"@at {iso_utc(at)}"]
+    return msgspec.structs.replace(_told(job, at), schedule=schedule, timezone="UTC")
+
+
+def _order(job: NextJob) -> tuple[str, str]:
+    return job.at, job.name
+
+
+def _told(job: Job, at: datetime) -> NextJob:
+    return NextJob(
+        id=job.id,
+        name=job.spec.name,
+        schedule=list(job.spec.schedule),
+        timezone=job.spec.timezone,
+        at=iso_utc(at),
+    )

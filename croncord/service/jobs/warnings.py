@@ -1,0 +1,189 @@
+"""Warnings about a job definition that is valid but will probably not do what its author expects."""
+
+from collections.abc import Collection, Iterator, Sequence
+from datetime import datetime
+from itertools import islice
+from statistics import median
+
+from croncord.clock.pacing import paced
+from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.jobs.input_fields import misplaced_field_warnings
+from croncord.domain.jobs.scheduled_times import pace, ticks_after
+from croncord.domain.jobs.unsafe_variables import accepts_code
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import RunState
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.matching_nodes import eligible_nodes, excluded_nodes
+from croncord.service.lookup import may_use_secret, sees
+from croncord.service.runs.pending_reason import without_cpu_limits
+from croncord.state.jobs_apply import TIMING_FIELDS, timing
+from croncord.state.state import ClusterState
+
+_LOOKED_AT = 10_000
+"""So many scheduled times are searched for those that the calendars allow."""
+_MANUAL = ("@manual",)
+
+
+class JobWarnings:
+    """Finds the warnings for one caller at one moment."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        caller: Caller,
+        now: datetime,
+        node_reports: Sequence[NodeReport],
+        *,
+        draft: ClusterState | None = None,
+    ) -> None:
+        """Upstream jobs are looked up in `draft`, if given, which must not change any more."""
+        self._state = state
+        self._graph = draft or state
+        self._caller = caller
+        self._now = now
+        self._node_reports = node_reports
+        self._starts: dict[str, frozenset[str]] = {}
+
+    async def of(self, spec: JobSpec, old: Job | None, wrong: Collection[str] = ()) -> list[str]:
+        """Return the warnings for saving `spec` over `old`, except about the `wrong` fields."""
+        found = []
+        if spec.schedule != _MANUAL and not any(name in wrong for name in TIMING_FIELDS):
+            found += await self._schedule(spec, old)
+        if old is not None:
+            found += self._too_slow(spec, old)
+        if "calendars" not in wrong:
+            missing = (name for name in spec.calendars if name not in self._state.calendars)
+            found += [f"Calendar {name!r} does not exist yet." for name in missing]
+        if "target" not in wrong:
+            found += self._nodes(spec, old)
+        found += misplaced_field_warnings(spec)
+        found += _code_parameters(spec)
+        found += self._dependencies(spec, old)
+        if old is not None:
+            found += self._suspended(spec, old)
+        if "secrets" not in wrong:
+            found += self._secrets(spec, old)
+        return found
+
+    async def allowed_times(self, spec: JobSpec, old: Job | None, count: int) -> list[datetime]:
+        """Return the first scheduled times that the job's calendars allow."""
+        calendars = [it for name in spec.calendars if (it := self._state.calendars.get(name))]
+        times = []
+        async for tick in paced(islice(self._ticks(spec, old), _LOOKED_AT)):
+            if not closed_by(calendars, tick):
+                times.append(tick)
+            if len(times) == count:
+                break
+        return times
+
+    def _ticks(self, spec: JobSpec, old: Job | None) -> Iterator[datetime]:
+        is_kept = old is not None and timing(old.spec) == timing(spec)
+        anchor = old.anchor if old is not None and is_kept else self._now
+        return ticks_after(spec, old.id if old is not None else "", anchor, self._now)
+
+    async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
+        if await self.allowed_times(spec, old, 1):
+            return []
+        if next(self._ticks(spec, old), None):
+            return ["The job's calendars block all of its upcoming scheduled runs."]
+        return ["The schedule has no future run times."]
+
+    def _too_slow(self, spec: JobSpec, old: Job) -> Iterator[str]:
+        took = [
+            (run.finished_at - run.started_at).total_seconds()
+            for run in self._state.recent.get(old.id, ())
+            if run.state is RunState.SUCCEEDED and run.started_at and run.finished_at
+        ]
+        between = pace(spec.schedule, spec.timezone) if took else None
+        if between is not None and median(took) > between:
+            yield (
+                f"Recent runs took about {span(round(median(took)))}, which is longer than the "
+                f"{span(between)} between scheduled runs."
+            )
+
+    def _nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        nodes = eligible_nodes(self._state, spec, old)
+        if not nodes and (excluded := excluded_nodes(self._state, spec, old)):
+            yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
+        elif not nodes:
+            yield "No node currently matches the job's target, so its runs would be missed."
+        elif not any(node.up and not node.draining for node in nodes):
+            yield "All matching nodes are currently down or draining."
+        elif spec.limits.cpu_percent is not None and without_cpu_limits(
+            self._node_reports
+        ).issuperset(node.name for node in nodes):
+            yield (
+                "No matching node can currently enforce limits.cpu_percent, so runs would "
+                "not start. Run `croncord node show` to see what a node is missing."
+            )
+
+    def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        for name in spec.secrets:
+            secret = self._state.secrets.get(name)
+            if old is not None and name in old.spec.secrets:
+                is_missing = secret is None
+            elif self._caller.may_some_job("edit"):
+                is_missing = secret is None or not may_use_secret(self._caller, secret)
+            else:
+                yield f"Secret {name!r} was not checked, because you cannot edit jobs."
+                continue
+            if is_missing:
+                yield f"Secret {name!r} does not exist. Create it, or remove it from the job."
+
+    def _suspended(self, spec: JobSpec, old: Job) -> Iterator[str]:
+        for name in old.rights.suspended:
+            job = self._graph.job_named(name)
+            if self._caller.is_limited and (job is None or not sees(self._caller, job)):
+                yield (
+                    "An upstream job was deleted or moved to another team, so it no longer starts "
+                    "this job. Saving this job removes that dependency."
+                )
+            elif any(entry.job == name for entry in spec.after):
+                yield (
+                    f"The dependency on {name!r} is suspended, because that job was deleted or moved "
+                    "to another team. To authorize it again, remove it, save the job and add it back."
+                )
+
+    def _dependencies(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        if spec.after and spec.schedule != _MANUAL:
+            yield (
+                "This job runs both on its schedule and after its upstream jobs. Scheduled runs do "
+                "not wait for the upstream jobs. To run it only after them, set the schedule to "
+                "@manual."
+            )
+        known = []
+        for name in dict.fromkeys(entry.job for entry in spec.after if entry.job != spec.name):
+            job = self._graph.job_named(name)
+            if job is not None and sees(self._caller, job):
+                known.append(name)
+            elif old is None or name not in old.rights.suspended:
+                yield f"Upstream job {name!r} does not exist yet."
+        is_join = spec.after_mode == "all" and len(known) > 1
+        if is_join and not frozenset.intersection(*map(self._first_steps, known)):
+            yield (
+                f"This job would never start: it waits for all of {', '.join(known)} to finish in "
+                "the same workflow, but no workflow runs all of those jobs."
+            )
+
+    def _first_steps(self, name: str) -> frozenset[str]:
+        """Return the jobs without upstream jobs from which this one is reached."""
+        for each in upstream_first([name], self._upstream, done=self._starts):
+            found = (self._starts.get(upstream, frozenset()) for upstream in self._upstream(each))
+            self._starts[each] = frozenset[str]().union(*found) or frozenset({each})
+        return self._starts[name]
+
+    def _upstream(self, name: str) -> list[str]:
+        job = self._graph.job_named(name)
+        return [entry.job for entry in job.spec.after] if job is not None else []
+
+
+def _code_parameters(spec: JobSpec) -> Iterator[str]:
+    for parameter in filter(accepts_code, spec.parameters):
+        yield (
+            f"The value of the parameter {parameter.name} can make the script run other code, so "
+            "only editors of the job can set it. Rename the parameter, or restrict it with choices "
+            "or a pattern."
+        )

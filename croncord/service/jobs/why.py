@@ -1,0 +1,298 @@
+"""Why: what became of a tick and by which decisions, and what stands between a job and its next run."""
+
+from collections.abc import Callable, Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+
+import msgspec
+
+from croncord.clock import to_milliseconds
+from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
+from croncord.domain.model import Job
+from croncord.domain.runs.explanation import RULES, Step, explain_run, step_json, when
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
+from croncord.errors import FieldError, Invalid
+from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.vitals import NodeReport
+from croncord.schedule import ClockChange, clock_changes, zone_info
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import job_in_reach, run_in_reach, text_in_reach
+from croncord.service.jobs.next_run import next_json, standing
+from croncord.service.lookup import find_job
+from croncord.service.schemas import Json, iso, run_json
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+
+_SPANS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
+_ROWS_MAX = 1000
+_TICKS_MAX = 100_000
+_MILLISECOND = timedelta(milliseconds=1)
+
+
+class Nearest(msgspec.Struct, frozen=True, kw_only=True):
+    """What lies around a time."""
+
+    rows: tuple[Run, ...]
+    """Those of the nearest nominal time that has any, one per node of an every-node job."""
+    before: datetime | None
+    """The schedule's last tick not after the time asked for, as the job was defined then."""
+    after: datetime | None
+
+
+def nearest(state: ClusterState, ledger: Ledger, job: Job, at: datetime) -> Nearest:
+    """Look in the open rows, in the ledger and in the schedule."""
+    rows = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
+    rows |= {run.id: run for run in state.recent.get(job.id, ())}
+    rows |= {run.id: run for run in state.runs_of_job(job.id)}
+    found = min((r.nominal_time for r in rows.values()), key=lambda t: abs(t - at), default=None)
+    chosen: dict[str, Run] = {}
+    if found is not None:
+        where = RunFilter(job_id=job.id, since=found, until=found + _MILLISECOND)
+        chosen = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
+        chosen |= {run.id: run for run in rows.values() if run.nominal_time == found}
+    then = definition_at(state, job, at)
+    return Nearest(
+        rows=tuple(sorted(chosen.values(), key=lambda run: (run.target, run.id))),
+        before=_last_tick(then, at),
+        after=first_tick(then.spec, then.id, then.anchor, at),
+    )
+
+
+def definition_at(state: ClusterState, job: Job, at: datetime) -> Job:
+    """Return the definition that held at a time, or the oldest that is kept."""
+    return state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
+
+
+def _ledger_rows(ledger: Ledger, job_id: str, at: datetime) -> list[Run]:
+    rows = ledger.page(RunFilter(job_id=job_id, until=at + _MILLISECOND), limit=1)
+    for seconds in _SPANS:
+        until = at + timedelta(seconds=seconds)
+        later = ledger.page(RunFilter(job_id=job_id, since=at, until=until), limit=_ROWS_MAX)
+        if later:
+            return rows + later
+    return rows
+
+
+def _last_tick(job: Job, at: datetime) -> datetime | None:
+    spec = job.spec
+    schedule = job_schedule(spec, job.id, job.anchor)
+    latest = at if spec.end_at is None else min(at, spec.end_at - _MILLISECOND)
+    for seconds in _SPANS:
+        ticks = schedule.between(latest - timedelta(seconds=seconds), latest, _TICKS_MAX)
+        if ticks:
+            early = spec.start_at is not None and ticks[-1] < spec.start_at
+            return None if early else ticks[-1]
+    return None
+
+
+_NEAR = timedelta(seconds=1)
+_DAY = timedelta(days=1)
+
+
+class WhyService:
+    """Answers questions about single ticks."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        ledger: Ledger,
+        node_reports: Callable[[], Sequence[NodeReport]] = tuple,
+    ) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._node_reports = node_reports
+
+    async def tell(self, caller: Caller, ref: str, at: str = "", *, stale: bool = False) -> Json:
+        """Tell what became of the tick nearest to `at`, why, and what comes next.
+
+        An empty `at` asks about now and tells the last row there is.
+        `at` without an offset is a time on the clock of the job's zone. `reason` is the rule or
+        fault that kept it from running, also where the schedule never had such a tick. Raises
+        NotFound, and Invalid for a time that cannot be read.
+        """
+        agreed = await self._state_client.read(stale=stale)
+        job = job_in_reach(agreed, caller, find_job(agreed, caller, ref))
+        now = self._state_client.now()
+        asked, wall = _read_time(at, job, now)
+        near = nearest(agreed, self._ledger, job, asked)
+
+        def seen(runs: Iterable[Run]) -> tuple[Run, ...]:
+            return tuple(run_in_reach(agreed, self._ledger, caller, run) for run in runs)
+
+        near = msgspec.structs.replace(near, rows=seen(near.rows))
+        open_runs = seen(agreed.runs_of_job(job.id))
+        answer = _Answer(agreed, job, asked if at else None, now, near)
+        changed = _change_at(definition_at(agreed, job, asked), asked, wall)
+        told = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
+        steps = standing(
+            agreed,
+            job,
+            open_runs,
+            now,
+            leader=self._state_client.leader(),
+            node_reports=self._node_reports(),
+        )
+        now_told = [
+            msgspec.structs.replace(
+                step, text=text_in_reach(agreed, self._ledger, caller, step.text)
+            )
+            for step in steps
+        ]
+        return {
+            "job": job.name,
+            "job_id": job.id,
+            "asked": iso(asked),
+            **told,
+            "now": [step_json(t) for t in now_told],
+            "next": next_json(agreed, job),
+        }
+
+
+class _Answer:
+    """Chooses between the row, the schedule and its absence."""
+
+    def __init__(
+        self, state: ClusterState, job: Job, asked: datetime | None, now: datetime, near: Nearest
+    ) -> None:
+        self._state = state
+        self._job = job
+        self._asked = now if asked is None else asked
+        self._any_row = asked is None
+        self._now = now
+        self._near = near
+
+    def of_tick(self) -> Json:
+        tick = self._scheduled()
+        rows = self._near.rows
+        row_time = rows[0].nominal_time if rows else None
+        if row_time is not None and (
+            self._any_row or tick is None or abs(row_time - self._asked) <= abs(tick - self._asked)
+        ):
+            return self._of_rows(row_time)
+        if tick is None:
+            return _found(None, "none", [_told("No run is scheduled near this time.")])
+        return _found(tick, *self._without_row(tick))
+
+    def of_clock_change(self, change: ClockChange) -> Json:
+        """Answer for a wall time that the clocks skipped, or passed a second time."""
+        reason = Reason(change.reason)
+        rows = [run for run in self._near.rows if run.nominal_time == change.instant]
+        rule = f"{RULES[reason]} {self._job.spec.dst}"
+        told = [Step(at=change.instant, text=change.sentence(), rule=rule)]
+        for run in rows if change.reason == "dst_gap" else ():
+            told += self._story(run)
+        found = _found(change.instant, "clock_change", told, rows)
+        return found | {"reason": str(reason)}
+
+    def _scheduled(self) -> datetime | None:
+        around = [t for t in (self._near.before, self._near.after) if t is not None]
+        return min(around, key=lambda t: abs(t - self._asked), default=None)
+
+    def _of_rows(self, tick: datetime) -> Json:
+        told: list[Step] = []
+        if abs(tick - self._asked) > _NEAR and not self._any_row:
+            told.append(self._no_such_tick(tick))
+        for run in self._near.rows:
+            told += self._story(run)
+        return _found(tick, "row", told, self._near.rows)
+
+    def _story(self, run: Run) -> list[Step]:
+        pinned = self._state.job_version(run.job_id, run.job_version)
+        return explain_run(run, pinned.spec if pinned else None)
+
+    def _without_row(self, tick: datetime) -> tuple[str, list[Step]]:
+        far = abs(tick - self._asked) > _NEAR and not self._any_row
+        told = [self._no_such_tick(tick)] if far else []
+        job = self._job
+        if tick > self._now:
+            text = f"This run is scheduled for {when(tick)}, which is still in the future."
+            return "future", [*told, _told(text, tick, "schedule")]
+        if tick < job.created_at:
+            text = f"The job was created at {when(job.created_at)}, after this scheduled time."
+            return "before_creation", [*told, _told(text, job.created_at)]
+        if job.next_due is not None and job.next_due <= tick:
+            text = (
+                "This run is due, but no leader has processed it yet. When a leader is available, "
+                "it processes overdue runs first."
+            )
+            return "undecided", [*told, _told(text, tick)]
+        if tick <= job.anchor:
+            text = f"The schedule was changed at {when(job.anchor)}, after this scheduled time."
+            return "before_edit", [*told, _told(text, job.anchor, "schedule")]
+        text = (
+            "There is no record of this run. It is older than the run history that this node "
+            "retains."
+        )
+        return "forgotten", [*told, _told(text, tick)]
+
+    def _no_such_tick(self, nearest_tick: datetime) -> Step:
+        before, after = self._near.before, self._near.after
+        ticks = [f"the previous scheduled time is {when(before)}"] if before else []
+        ticks += [f"the next scheduled time is {when(after)}"] if after else []
+        text = f"No run is scheduled at {when(self._asked)}"
+        text += f": {' and '.join(ticks)}" if ticks else ""
+        return _told(
+            f"{text}. Showing the nearest scheduled time, {when(nearest_tick)}.",
+            self._asked,
+            "schedule",
+        )
+
+
+def _found(tick: datetime | None, kind: str, told: list[Step], runs: Sequence[Run] = ()) -> Json:
+    reason = next((str(run.reason) for run in runs if run.reason), None)
+    return {
+        "tick": iso(tick),
+        "kind": kind,
+        "reason": reason,
+        "summary": _summary(told, runs),
+        "sentences": [step_json(sentence) for sentence in told],
+        "runs": [run_json(run) for run in runs],
+    }
+
+
+def _summary(told: list[Step], runs: Sequence[Run]) -> str:
+    if len(runs) > 1:
+        states: dict[str, int] = {}
+        for run in runs:
+            states[run.state] = states.get(run.state, 0) + 1
+        counted = ", ".join(f"{count} {state.replace('_', ' ')}" for state, count in states.items())
+        return f"{len(runs)} runs: {counted}."
+    return told[-1].text
+
+
+def _told(text: str, at: datetime | None = None, rule: str | None = None) -> Step:
+    return Step(at=at, text=text, rule=rule)
+
+
+def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | None]:
+    """Return the instant, and the wall time if that is what was given."""
+    if not at:
+        return now, None
+    try:
+        read = datetime.fromisoformat(at)
+        if not 1970 < read.year < 2199:
+            raise ValueError(at)  # noqa: TRY301  # one answer for all that is not a time
+    except ValueError:
+        message = (
+            f"{at[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z or "
+            "2027-01-01T02:30"
+        )
+        raise Invalid([FieldError("at", message)]) from None
+    if read.tzinfo is not None:
+        return to_milliseconds(read.astimezone(UTC)), None
+    placed = read.replace(tzinfo=zone_info(job.spec.timezone)).astimezone(UTC)
+    return to_milliseconds(placed), read
+
+
+def _change_at(job: Job, asked: datetime, wall: datetime | None) -> ClockChange | None:
+    """Return the clock change that kept the schedule from running at the time asked for."""
+    spec = job.spec
+    schedule = job_schedule(spec, job.id, job.anchor)
+    for change in clock_changes(schedule, asked - _DAY, asked + _DAY):
+        if change.reason == "dst_gap" and wall in change.walls:
+            return change
+        local = asked.astimezone(zone_info(spec.timezone)).replace(tzinfo=None)
+        again = change.instant <= asked and change.runs == 1
+        if change.reason == "dst_repeat" and again and local in change.walls:
+            return change
+    return None

@@ -1,0 +1,1 @@
+"""Prometheus metrics of the cluster, its jobs and its runs."""

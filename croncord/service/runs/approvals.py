@@ -1,0 +1,82 @@
+"""Runs that wait for a second person: who may approve or refuse them, and doing so."""
+
+from croncord.domain.auth.credentials import Scope
+from croncord.domain.runs.record import Run
+from croncord.errors import Conflict, Forbidden
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import sees_job_id
+from croncord.service.runs.service import RunService
+from croncord.service.schemas import Json, Rows, run_json
+from croncord.service.state_client import StateClient
+from croncord.state.approval_rules import is_own_request
+from croncord.state.commands import DecideApproval
+
+
+class ApprovalService:
+    """What people do with runs that wait for approval."""
+
+    def __init__(self, state_client: StateClient, runs: RunService) -> None:
+        self._state_client = state_client
+        self._runs = runs
+
+    def waiting(self, caller: Caller) -> Rows:
+        """Return the runs that wait for approval, the oldest first, by this node's own copy."""
+        state = self._state_client.state
+        found = [
+            run
+            for run in state.open_runs.values()
+            if run.awaits_approval and sees_job_id(state, caller, run.job_id)
+        ]
+        return [run_json(run) for run in sorted(found, key=lambda run: run.id)]
+
+    def may_approve(self, caller: Caller, run_id: str) -> bool:
+        """Whether the run waits for approval, and the caller's would do."""
+        run = self._state_client.state.open_runs.get(run_id)
+        if run is None or run.approval is None or not run.awaits_approval:
+            return False
+        return (
+            caller.may_job("approve", self._tags(run))
+            and (caller.has_admin_role or not self._needs_admin(run))
+            and not is_own_request(self._state_client.state, run, caller.name)
+        )
+
+    async def approve(self, caller: Caller, run_id: str) -> Json:
+        """Let a run start that somebody else asked for. Twice is once."""
+        return await self._decide(caller, run_id, is_approved=True)
+
+    async def refuse(self, caller: Caller, run_id: str, note: str = "") -> Json:
+        """End a run that waits for approval; `note` says why."""
+        return await self._decide(caller, run_id, is_approved=False, note=note)
+
+    async def _decide(
+        self, caller: Caller, run_id: str, *, is_approved: bool, note: str = ""
+    ) -> Json:
+        # The scope `run` can cancel a run, so it can also reject one.
+        act: Scope = "approve" if is_approved or not caller.may_some_job("run") else "run"
+        run = self._runs.row(await self._state_client.read(), caller, run_id, act)
+        if run.approval is None:
+            raise Conflict(
+                "this run does not require approval",
+                hint="Runs require approval only if the job sets `approver`.",
+            )
+        caller.require_job(act, self._tags(run))
+        if self._needs_admin(run) and not caller.has_admin_role:
+            raise Forbidden(
+                f"only an admin can approve or reject this run; {caller.name} is not an admin",
+                hint="Ask an admin. To withdraw the request, cancel the run.",
+            )
+        decided: Run = await self._state_client.propose(
+            lambda at: DecideApproval(
+                at=at, by=caller.name, run_id=run.id, is_approved=is_approved, note=note
+            )
+        )
+        return run_json(decided)
+
+    def _tags(self, run: Run) -> tuple[str, ...]:
+        job = self._state_client.state.jobs.get(run.job_id)
+        return job.spec.tags if job else ()
+
+    def _needs_admin(self, run: Run) -> bool:
+        """Whether the job required an admin's approval at the time of the request, or does now."""
+        job = self._state_client.state.jobs.get(run.job_id)
+        return "admin" in (run.approval and run.approval.role, job and job.spec.approver)

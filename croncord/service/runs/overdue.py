@@ -1,0 +1,124 @@
+"""Overdue runs: no node can take them, or their node does not start them."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+from itertools import islice
+from typing import Final
+
+import msgspec
+
+from croncord.domain.jobs.eligibility import is_leaving
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job
+from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import sees_job_id
+from croncord.service.runs.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
+from croncord.service.schemas import Time, View
+from croncord.service.state_client import StateClient
+from croncord.state.reservations import tags_of
+from croncord.state.state import ClusterState
+
+AFTER: Final = timedelta(seconds=60)
+"""A node that restarts is back before."""
+_SHOWN: Final = 100
+
+
+class StrandedRun(View, frozen=True, kw_only=True):
+    """An overdue run: no node can run it, or its assigned node has not started it."""
+
+    job: str
+    job_id: str
+    run: str
+    due_at: Time
+    reason: str
+    """Why it has not started, in words."""
+
+
+def stranded_runs(
+    state_client: StateClient, caller: Caller | None, node_reports: Sequence[NodeReport]
+) -> list[StrandedRun]:
+    """Return those that the caller may know of, the oldest first, a hundred at most.
+
+    None stands for the node itself, which may know of all.
+    """
+    return list(islice(_stranded(state_client, caller, node_reports), _SHOWN))
+
+
+def _stranded(
+    state_client: StateClient, caller: Caller | None, node_reports: Sequence[NodeReport]
+) -> Iterator[StrandedRun]:
+    state, leader = state_client.state, state_client.leader()
+    if leader is None or state.paused:
+        return
+    since = state_client.now() - AFTER
+    late = [run for run in state.open_runs.values() if _is_late(run, since)]
+    reasons = _Reasons(state, leader, node_reports)
+    for run in sorted(late, key=lambda run: run.due_at):
+        is_visible = caller is None or sees_job_id(state, caller, run.job_id)
+        if is_visible and (reason := reasons.of(run)):
+            yield StrandedRun(
+                job=run.job,
+                job_id=run.job_id,
+                run=run.id,
+                due_at=iso_utc(run.due_at),
+                reason=reason,
+            )
+
+
+def _is_late(run: Run, since: datetime) -> bool:
+    """Whether a run has waited for a node, or for its node to start it, from before `since`."""
+    if run.state is not RunState.PENDING or run.awaits_approval or run.due_at >= since:
+        return False
+    return run.node is None or (run.assigned_at or run.decided_at) < since
+
+
+def _is_for_leaving_worker(state: ClusterState, run: Run) -> bool:
+    """Whether a join or boot run waits for an ephemeral worker that may not come back."""
+    node = state.nodes.get(run.target)
+    return run.trigger is Trigger.EVERY_NODE and bool(run.by and node and is_leaving(node))
+
+
+class _Reasons:
+    """Explains late runs at one moment. Looks at the nodes once for all runs with the same needs."""
+
+    def __init__(
+        self, state: ClusterState, leader: str, node_reports: Sequence[NodeReport]
+    ) -> None:
+        self._state = state
+        self._leader = leader
+        self._node_reports = node_reports
+        self._by_version: dict[tuple[str, int, str], str] = {}
+        self._by_needs: dict[bytes, Reason | None] = {}
+
+    def of(self, run: Run) -> str:
+        """Return why a late run does not start; empty if it only waits for other runs to end."""
+        state = self._state
+        if run.target and _is_for_leaving_worker(state, run):
+            return ""
+        if run.node is not None:
+            is_known = state.job_version(run.job_id, run.job_version) is not None
+            is_free = is_known and not held_up(state, run)
+            return f"node {run.node} has not started the run" if is_free else ""
+        key = run.job_id, run.job_version, run.target
+        if key not in self._by_version:
+            job = state.job_version(run.job_id, run.job_version)
+            self._by_version[key] = "" if job is None else self._without_node(run, job)
+        return self._by_version[key]
+
+    def _without_node(self, run: Run, job: Job) -> str:
+        state, spec = self._state, job.spec
+        needs = msgspec.msgpack.encode(
+            (run.target, spec.target, tags_of(state, job), spec.limits.cpu_percent)
+        )
+        if needs not in self._by_needs:
+            self._by_needs[needs] = no_node(state, run, job, self._leader, self._node_reports)
+        reason = self._by_needs[needs]
+        if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
+            return drained
+        if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
+            return refusing
+        return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](spec)

@@ -1,0 +1,95 @@
+"""The values that somebody starts a job with: checked against its parameters, secret ones sealed."""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from croncord.domain.fields import ERRORS_MAX
+from croncord.domain.jobs.parameters import as_text, read_value
+from croncord.domain.jobs.validation import environment_errors
+from croncord.domain.model import JobSpec, Parameter
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret
+from croncord.errors import FieldError, Invalid, NotReady
+from croncord.protocol.ports import Vault
+from croncord.service.auth.rbac import Caller
+from croncord.service.patterns import PatternChecker
+
+
+class RunValues(NamedTuple):
+    """What a run gets besides what its job says."""
+
+    environment: dict[str, str]
+    secrets: tuple[GivenSecret, ...] = ()
+
+
+async def run_values(
+    spec: JobSpec,
+    vault: Vault | None,
+    environment: Mapping[str, str],
+    parameters: Mapping[str, Any],
+    *,
+    patterns: PatternChecker,
+    caller: Caller,
+    kept: Iterable[GivenSecret] = (),
+    files: Collection[str] = (),
+) -> RunValues:
+    """Return what somebody gave as the run gets it. Raises Invalid naming each wrong value.
+
+    A parameter may be given as a variable too. `kept` are secret ones of an earlier run, which count where
+    no other is given. What is not given at all has its default. `files` names the parameters that are
+    given a file.
+    """
+    declared = {parameter.name: parameter for parameter in spec.parameters}
+    given = dict.fromkeys((*parameters, *files))
+    unknown = [name for name in given if name not in declared]
+    errors = [_undeclared(name, declared) for name in unknown[:ERRORS_MAX]]
+    as_given = {name: value for name, value in environment.items() if name in declared}
+    as_given |= {name: as_text(value) for name, value in parameters.items() if name in declared}
+    secrets = {secret.name: secret for secret in kept if secret.name in declared}
+    values: dict[str, str] = {}
+    for name, parameter in declared.items():
+        is_known = name in secrets or name in files or bool(parameter.usual_value)
+        try:
+            if (name in files or as_given.get(name)) and (name in files) != (
+                parameter.kind == "file"
+            ):
+                text = (
+                    "must be an uploaded file"
+                    if parameter.kind == "file"
+                    else "does not accept a file"
+                )
+                errors.append(FieldError(f"parameters.{name}", text))
+            elif name in as_given and parameter.kind != "file":
+                values[name] = _read(parameter, as_given[name])
+            elif parameter.required and not is_known:
+                errors.append(FieldError(f"parameters.{name}", "is required"))
+        except ValueError as error:
+            errors.append(FieldError(f"parameters.{name}", str(error)))
+    errors += environment_errors(values, "parameters")
+    errors += await patterns.value_errors(
+        caller, [(declared[name], value) for name, value in values.items()]
+    )
+    if errors:
+        raise Invalid(errors)
+    for name in [name for name in values if declared[name].kind == "secret"]:
+        if value := values.pop(name):
+            if vault is None:
+                raise NotReady(
+                    "this node has no encryption key, so it cannot store secret parameters"
+                )
+            secrets[name] = GivenSecret(name=name, sealed=vault.seal(PARAMETER_SEAL + name, value))
+    others = {name: value for name, value in environment.items() if name not in declared}
+    return RunValues(others | values, tuple(secrets.values()))
+
+
+def _undeclared(name: str, declared: Iterable[str]) -> FieldError:
+    known = ", ".join(declared)
+    message = (
+        f"unknown parameter; the job accepts {known}" if known else "the job has no parameters"
+    )
+    return FieldError(f"parameters.{name[:128]}", message)
+
+
+def _read(parameter: Parameter, value: object) -> str:
+    if not isinstance(value, str):
+        raise ValueError("must be a string, a number, true or false")  # noqa: TRY004  # told as others are
+    return read_value(parameter, value)

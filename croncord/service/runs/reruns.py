@@ -1,0 +1,284 @@
+"""Repeating a run in its workflow run: rerun and resume."""
+
+import secrets
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager
+from typing import Any, NamedTuple
+
+import msgspec
+
+from croncord.domain.jobs.validation import environment_errors
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import current_runs, outdated_runs
+from croncord.domain.runs.record import (
+    NOTHING_INHERITED,
+    Flow,
+    GivenFiles,
+    Inherited,
+    Run,
+    backfill_key,
+)
+from croncord.domain.runs.record import run_id as id_of_run
+from croncord.errors import Conflict, Invalid, NotFound
+from croncord.protocol.ports import Ledger, Vault
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import run_in_reach
+from croncord.service.auth.variable_permissions import require_variables
+from croncord.service.patterns import PatternChecker
+from croncord.service.runs.input_files import Files, GivenFilesService
+from croncord.service.runs.parameters import RunValues, run_values
+from croncord.service.runs.service import RunService
+from croncord.service.runs.workflows import run_record, workflow_runs
+from croncord.service.schemas import Json
+from croncord.service.state_client import StateClient
+from croncord.state.commands import TriggerRun
+from croncord.state.flow_commands import ContinueFlow
+from croncord.state.inheritance import private_names
+from croncord.state.joins import joins_after, with_end
+from croncord.state.state import ClusterState
+
+
+class RerunService:
+    """Repeats runs with the inputs that they had."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        ledger: Ledger,
+        runs: RunService,
+        vault: Vault | None,
+        *,
+        given_files: GivenFilesService,
+        patterns: PatternChecker,
+    ) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._runs = runs
+        self._vault = vault
+        self._given_files = given_files
+        self._patterns = patterns
+
+    async def resume(
+        self,
+        caller: Caller,
+        run_id: str,
+        *,
+        environment: dict[str, str] | None = None,
+        parameters: Mapping[str, Any] | None = None,
+        files: Files | None = None,
+    ) -> Json:
+        """Resume a workflow run from a step that did not succeed.
+
+        Twice for the same run gives the first answer. `environment` takes the place of the run's own,
+        `parameters` that of single values.
+        """
+        run, job = await self._repeatable(caller, run_id)
+        if run.is_open or run.state is RunState.SUCCEEDED:
+            hint = (
+                "Wait for the run to finish, or kill it."
+                if run.is_open
+                else "Rerun the job instead."
+            )
+            raise Conflict(
+                f"cannot retry the workflow from this run because its state is {run.state}",
+                hint=hint,
+            )
+        if run.target and run.target not in self._state_client.state.nodes:
+            raise _node_is_gone(run)
+        environment = run.environment if environment is None else environment
+        require_variables(self._state_client.state, caller, job, environment, parameters, files)
+        if errors := list(environment_errors(environment)):
+            raise Invalid(errors)
+        new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
+        inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
+        async with inputs as (values, given):
+            started = await self._repeat(caller, run, values, given, has_uploads=bool(files))
+        if not values.environment.items() <= started["environment"].items():
+            raise Conflict(
+                f"this run was already retried with other values, as run {started['id']}",
+                hint="Retry or rerun that run instead.",
+            )
+        return started
+
+    async def rerun(self, caller: Caller, run_id: str) -> Json:
+        """Run a run's job again with the same inputs, in the same workflow run.
+
+        Where the run cannot be superseded, start a new workflow run with its parameters instead.
+        """
+        run, job = await self._repeatable(caller, run_id)
+        require_variables(self._state_client.state, caller, job, run.environment)
+        agreed, now = self._state_client.state, self._state_client.now()
+        target = run.target if run.target in agreed.nodes else ""
+        if run.upstream and run.is_open:
+            raise Conflict(
+                f"cannot rerun a workflow step that is {run.state}",
+                hint="Wait for the run to finish, or kill it.",
+            )
+        has_lost_its_node = job.spec.target.every_node and target != run.target
+        if run.upstream and has_lost_its_node:
+            raise _node_is_gone(run)
+        is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
+        supersedes = bool(run.upstream) or (agreed.level >= 4 and is_past)
+        key = f"manual:{secrets.token_hex(8)}"
+        new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
+        inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
+        async with inputs as (values, given):
+            if supersedes:
+                run = msgspec.structs.replace(run, target=target)
+                return await self._repeat(caller, run, values, given, rerun_id=new_id)
+            value = await self._state_client.propose(
+                lambda at: TriggerRun(
+                    at=at,
+                    by=caller.name,
+                    job_id=run.job_id,
+                    run_id=new_id if given else id_of_run(run.job_id, at, key, target),
+                    environment=values.environment,
+                    secrets=values.secrets,
+                    given=given,
+                    node=target,
+                )
+            )
+            return self._runs.started(caller, value)
+
+    async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
+        """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""
+        agreed = await self._state_client.read()
+        run = run_record(agreed, self._ledger, self._runs.row(agreed, caller, run_id, "run").id)
+        job = agreed.jobs.get(run.job_id)
+        if job is None:
+            raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
+        return run, job
+
+    @asynccontextmanager
+    async def _inputs(
+        self, caller: Caller, job: Job, run: Run, new_id: str, changes: "_Changes"
+    ) -> AsyncIterator[tuple[RunValues, GivenFiles | None]]:
+        """Validate the values of a repetition and store its input files."""
+        files = await self._given_files.of_earlier(run, job.spec, changes.files or {})
+        values = await run_values(
+            job.spec,
+            self._vault,
+            changes.environment,
+            changes.parameters or {},
+            patterns=self._patterns,
+            caller=caller,
+            kept=run.secrets,
+            files=files,
+        )
+        async with self._given_files.kept_for(new_id, files) as given:
+            yield values, given
+
+    async def _repeat(
+        self,
+        caller: Caller,
+        run: Run,
+        values: RunValues,
+        given: GivenFiles | None,
+        *,
+        rerun_id: str = "",
+        has_uploads: bool = False,
+    ) -> Json:
+        agreed = self._state_client.state
+        inherited, ends = NOTHING_INHERITED, None
+        if agreed.level >= 4:
+            rows = workflow_runs(agreed, self._ledger, run.flow_id)
+            generation = 1 + max(it.inherited.generation for it in (run, *rows))
+            inherited = _inherited(agreed, run, values, generation)
+            inherited = _with_files(inherited, given, has_uploads=has_uploads)
+            is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in agreed.keys
+            if not is_known and run.id in outdated_runs(rows):
+                raise Conflict(
+                    "cannot repeat this run because an earlier step has been repeated since",
+                    hint="Open the workflow and choose one of its current runs.",
+                )
+            if run.flow_id not in agreed.flows:
+                ends = _ends(agreed, rows)
+        value = await self._state_client.propose(
+            lambda at: ContinueFlow(
+                at=at,
+                by=caller.name,
+                job_id=run.job_id,
+                failed_run=run.id,
+                flow=run.flow_id,
+                nominal_time=run.nominal_time,
+                environment=values.environment,
+                secrets=values.secrets,
+                given=given,
+                target=run.target,
+                shard_index=run.shard_index,
+                shard_count=run.shard_count,
+                upstream=run.upstream,
+                joined=run.joined,
+                fire_dependents=run.fire_dependents,
+                rerun_id=rerun_id,
+                inherited=inherited,
+                ends=ends,
+            )
+        )
+        started = (
+            value if isinstance(value, str) else run_in_reach(agreed, self._ledger, caller, value)
+        )
+        return self._runs.started(caller, started)
+
+
+class _Changes(NamedTuple):
+    """The inputs of a repetition, where they may differ from those of the earlier run."""
+
+    environment: Mapping[str, str]
+    parameters: Mapping[str, Any] | None = None
+    files: Files | None = None
+
+
+def _node_is_gone(run: Run) -> Conflict:
+    return Conflict(
+        f"node {run.target} is no longer in the cluster",
+        hint="Retry the workflow from a later step.",
+    )
+
+
+def _inherited(agreed: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
+    """Return what a repetition passes on: what the earlier run did, with the values that changed."""
+    before = msgspec.structs.replace(run.inherited, request=None)
+    known = run.environment
+    if before == NOTHING_INHERITED and not run.upstream and run.job_id in agreed.jobs:
+        # It may have run below feature level 4, or before the job had downstream jobs.
+        job = agreed.job_version(run.job_id, run.job_version) or agreed.jobs[run.job_id]
+        known = job.spec.usual_values()
+    changed = {
+        name: value for name, value in values.environment.items() if known.get(name) != value
+    }
+    sealed = {secret.name: secret for secret in (*before.secrets, *values.secrets)}
+    return msgspec.structs.replace(
+        before,
+        generation=generation,
+        values=before.values | changed,
+        changed_in=before.changed_in | dict.fromkeys(changed, generation),
+        secrets=tuple(sealed.values()),
+        backfill=before.backfill or backfill_key(run.job_id, run.backfill),
+    )
+
+
+def _with_files(inherited: Inherited, given: GivenFiles | None, *, has_uploads: bool) -> Inherited:
+    """Pass on a repetition's input files, unless they are only a copy of some of the inherited ones."""
+    if given is None or (inherited.given is not None and not has_uploads):
+        return inherited
+    result = msgspec.structs.replace(inherited, given=given)
+    withheld = {*inherited.withheld, *private_names(inherited)} - private_names(result)
+    return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
+
+
+def _ends(agreed: ClusterState, rows: Iterable[Run]) -> Flow | None:
+    """Return what the state would remember of these runs for joins; None if there is no join."""
+    by_job: dict[str, list[Run]] = {}
+    for run in current_runs(rows):
+        if run.job_id in agreed.jobs:
+            by_job.setdefault(run.job_id, []).append(run)
+    ends = {
+        job_id: with_end(None, finished)
+        for job_id, runs in by_job.items()
+        if joins_after(agreed, agreed.jobs[job_id])
+        and (finished := [run for run in runs if not run.is_open])
+    }
+    decided = tuple(job_id for job_id, runs in by_job.items() if runs[0].joined)
+    return Flow(ends=ends, decided=decided) if ends else None

@@ -1,0 +1,452 @@
+"""Runs: the launch ledger, open rows and final ones together; kill, resolve."""
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
+from enum import StrEnum
+from functools import partial
+from typing import Literal
+
+import msgspec
+
+from croncord.clock.pacing import paced
+from croncord.domain.auth.credentials import Scope
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.policy import confirmed, keepers
+from croncord.domain.runs.record import Attempt, LogInfo, Run
+from croncord.domain.runs.summary import RunSummary, summary_of
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.protocol.artifacts import StoredFiles
+from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import run_in_reach, text_in_reach
+from croncord.service.filters import Values, combinations, values_of
+from croncord.service.lookup import (
+    is_own_trial,
+    job_ids_in_reach,
+    open_runs_of,
+    sees_job_id,
+)
+from croncord.service.paging import check_limit
+from croncord.service.runs.history import job_ids_of, list_order, page_in_event_order, run_page
+from croncord.service.runs.input_files import stored_files
+from croncord.service.runs.pending_reason import waits_for
+from croncord.service.runs.skipped_series import Series, Which, series_json, shorten
+from croncord.service.schemas import Json, run_json
+from croncord.service.state_client import StateClient
+from croncord.state.commands import FinishRuns, RequestKill, RunResult
+from croncord.state.state import ClusterState
+from croncord.state.worker_orders import members_of
+
+COPIES_SECONDS = 1.0
+KILL_GRACE_SECONDS_MAX = 3600
+Holders = list[str]
+Skipped = Literal["all", "none", "series", "unpaused"]
+_CURSOR = re.compile(r"[0-9a-v]{24}0?")
+
+
+class RunService:
+    """What people do with runs."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        ledger: Ledger,
+        logs: RunLogs,
+        peers: Peers | None,
+        *,
+        name: str,
+        node_reports: Callable[[], Sequence[NodeReport]],
+    ) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._logs = logs
+        self._peers = peers
+        self._name = name
+        self._node_reports = node_reports
+
+    # Reading
+
+    async def list(
+        self,
+        caller: Caller,
+        *,
+        job: str = "",
+        state: Values = "",
+        reason: Values = "",
+        node: Values = "",
+        trigger: Values = "",
+        since: datetime | None = None,
+        until: datetime | None = None,
+        skipped: Skipped = "all",
+        limit: int = 100,
+        cursor: str = "",
+        stale: bool = False,
+    ) -> Json:
+        """Return a page of runs, newest nominal time first: `{items, next_cursor, skipped}`.
+
+        `since` is inclusive, `until` exclusive; both are about the nominal time. `skipped` says what
+        becomes of skipped ticks: all are items, none is, or long series of them are told in short;
+        with `unpaused` so too, but without those of paused jobs, unless a reason is asked for.
+        """
+        caller.require("viewer")
+        check_limit(limit)
+        _check_choice("state", state, RunState)
+        _check_choice("reason", reason, Reason)
+        _check_choice("trigger", trigger, Trigger)
+        if cursor and not _CURSOR.fullmatch(cursor):
+            raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
+        agreed = await self._state_client.read(stale=stale)
+        # In the order of a run's life, so that a run that advances between two reads is not missed.
+        states = [it for it in RunState if it in values_of(state)]
+        filters = [
+            RunFilter(state=s, reason=r, node=n, trigger=t, since=since, until=until)
+            for s, r, n, t in combinations(states, reason, node, trigger)
+        ]
+
+        async def page(which: Which, most: int, before: str, **period: datetime) -> Sequence[Run]:
+            # By id: a run can match a second filter if it changes between two reads.
+            found: dict[str, Run] = {}
+            for where in filters:
+                wanted = msgspec.structs.replace(
+                    where,
+                    state=RunState.SKIPPED if which == "skipped" else where.state,
+                    skipped=which != "others",
+                    paused=skipped != "unpaused",
+                    **period,
+                )
+                runs = await self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
+                found |= {run.id: run for run in runs}
+            return sorted(found.values(), key=lambda run: run.id, reverse=True)[:most]
+
+        series: list[Series] = []
+        if skipped in {"series", "unpaused"} and not state:
+            shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
+        else:
+            read = partial(page, "others" if skipped == "none" else "all")
+            last = agreed.open_runs.get(cursor) or (self._ledger.get(cursor) if cursor else None)
+            if job and (last or not cursor):
+                rows = await page_in_event_order(read, limit + 1, last)
+            else:  # thousands of jobs can share a time: too many to read for each page
+                rows = await read(limit + 1, cursor)
+            shown = list(rows[:limit])
+            next_cursor = shown[-1].id if len(rows) > limit else None
+        shown.sort(key=list_order, reverse=True)
+        told = self._progress()
+        return {
+            "items": [run_json(_with_progress(run, told)) async for run in paced(shown)],
+            "next_cursor": next_cursor,
+            "skipped": [series_json(each) for each in series],
+        }
+
+    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
+        """Return a run, with the nodes that say they hold its output."""
+        agreed = await self._state_client.read(stale=stale)
+        run = self._find(agreed, caller, run_id)
+        waits = ""
+        if run.state is RunState.PENDING:
+            step = waits_for(
+                agreed,
+                run,
+                self._state_client.now(),
+                self._state_client.leader(),
+                self._node_reports(),
+            )
+            waits = text_in_reach(agreed, self._ledger, caller, step.text)
+        holders = self._holders(run.id, run.replicas)
+        held, earlier = await asyncio.gather(
+            self._copies(LogKey(run.id, run.attempt), holders),
+            asyncio.gather(*(self._whole(run.id, each) for each in run.attempts)),
+        )
+        log = run.log
+        if run.is_open and held:
+            log = max(held.values(), key=lambda status: status.size).info
+        whole = [name for name, status in held.items() if run.is_open or _is_whole(run.log, status)]
+        durable = [status.durable_bytes for status in held.values()]
+        safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
+        told = _with_progress(run, self._progress())
+        return run_json(
+            told,
+            copies=whole,
+            earlier_copies=earlier,
+            absences=await self._absences(run, [*earlier, whole]),
+            log=log,
+            confirmed_bytes=safe,
+            waits_for=waits,
+        )
+
+    async def log(
+        self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
+    ) -> tuple[LogKey, Holders, Json]:
+        """Return the key of an attempt's output, the nodes that should hold it, and the run."""
+        run = self._find(await self._state_client.read(stale=stale), caller, run_id)
+        if attempt in (None, run.attempt):
+            holders = self._holders(run.id, run.replicas)
+            return LogKey(run.id, run.attempt), holders, run_json(run)
+        for earlier in run.attempts:
+            if earlier.number == attempt:
+                key = LogKey(run.id, earlier.number)
+                holders = self._holders(run.id, earlier.replicas)
+                return key, holders, run_json(run, log=earlier.log)
+        message = (
+            f"attempt not found: the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
+        )
+        raise NotFound(message, hint="Omit `attempt` to get the latest attempt.")
+
+    async def files(
+        self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
+    ) -> tuple[StoredFiles, Json]:
+        """Return the files that an attempt left, the last one if none is named, and the run.
+
+        Before the first attempt, 0, there are those that it was started with.
+        """
+        if attempt == 0:
+            run = self._find(await self._state_client.read(stale=stale), caller, run_id)
+            if run.given is None:
+                raise NotFound("the run has no input files")
+            return stored_files(self._logs, run.given), run_json(run)
+        key, holders, told = await self.log(caller, run_id, attempt=attempt, stale=stale)
+        run = self._find(self._state_client.state, caller, run_id)
+        ended = next((each for each in run.attempts if each.number == key.attempt), run)
+        return StoredFiles(self._logs, key, ended.files, holders), told
+
+    async def recent(
+        self, caller: Caller, job_ids: Iterable[str], n: int = 30
+    ) -> dict[str, Sequence[RunSummary]]:
+        """Return the last `n` rows of each job in short, newest first, from this node's own copy."""
+        return {
+            job_id: self._newest(agreed, job_id, n)
+            async for job_id in paced(job_ids)
+            if sees_job_id(agreed := self._state_client.state, caller, job_id)
+        }
+
+    def active_counts(self, caller: Caller) -> Counter[RunState]:
+        """Return how many of the caller's runs are queued and running, by this node's own copy."""
+        agreed = self._state_client.state
+        return Counter(run.state for run in open_runs_of(agreed, job_ids_in_reach(agreed, caller)))
+
+    def _newest(self, agreed: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
+        rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
+        open_runs = sorted(agreed.runs_of_job(job_id), key=lambda run: run.id)[-n:]
+        rows |= {run.id: summary_of(run) for run in open_runs}  # a lost one may be open again
+        return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
+
+    def check_reach(self, caller: Caller, run_id: str, job_id: str) -> None:
+        """Raise NotFound when the job of a run that was found before is out of reach by now."""
+        agreed = self._state_client.state
+        if not sees_job_id(agreed, caller, job_id):
+            run = agreed.run(run_id) or self._ledger.get(run_id)
+            if run is None or not is_own_trial(caller, run):
+                raise _no_run(run_id)
+
+    def may_start(self, caller: Caller, job_id: str) -> bool:
+        """Whether the caller may start that job, by this node's own copy."""
+        job = self._state_client.state.jobs.get(job_id)
+        return job is not None and caller.may_job("run", job.spec.tags)
+
+    def may_kill(self, caller: Caller, run_id: str) -> bool:
+        """Whether the caller may end that run if it is open, by this node's own copy."""
+        agreed = self._state_client.state
+        run = agreed.open_runs.get(run_id)
+        if run is None or is_own_trial(caller, run):
+            return run is not None and caller.may_some_job("run")
+        job = agreed.jobs.get(run.job_id)
+        return caller.may_job("run", job.spec.tags if job else ())
+
+    def has_ended(self, run_id: str) -> bool:
+        """Whether nothing more will happen to the run, by this node's own copy."""
+        agreed = self._state_client.state
+        if run_id in agreed.open_runs:
+            return False
+        return (agreed.run(run_id) or self._ledger.get(run_id)) is not None
+
+    def started(self, caller: Caller, value: Run | str) -> Json:
+        """Turn the outcome of a TriggerRun into a run: the row, or the id of one long since final."""
+        if isinstance(value, Run):
+            return run_json(value)
+        return run_json(self._find(self._state_client.state, caller, value))
+
+    # Changing
+
+    async def kill(self, caller: Caller, run_id: str, *, grace_seconds: int | None = None) -> Json:
+        """Ask for the end of a run; asking again changes nothing. Conflict when it has ended."""
+        caller.require_some_job("run")
+        if grace_seconds is not None and not 0 <= grace_seconds <= KILL_GRACE_SECONDS_MAX:
+            message = f"must be an integer from 0 to {KILL_GRACE_SECONDS_MAX}"
+            raise Invalid([FieldError("grace_seconds", message)])
+        run = self._find(await self._state_client.read(), caller, run_id, "run")
+        changed: Run = await self._state_client.propose(
+            lambda at: RequestKill(
+                at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds
+            )
+        )
+        return run_json(changed)
+
+    async def resolve(
+        self, caller: Caller, run_id: str, *, state: Literal["succeeded", "failed"], note: str = ""
+    ) -> Json:
+        """Close a lost run by hand, as somebody who knows how it ended."""
+        run = self._find(await self._state_client.read(), caller, run_id, "run")
+        if run.state is not RunState.LOST or run.node is None:
+            raise Conflict(
+                f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."
+            )
+        node = run.node
+        finished: tuple[str, ...] = await self._state_client.propose(
+            lambda at: FinishRuns(
+                at=at,
+                by=caller.name,
+                node=node,
+                results=(
+                    RunResult(
+                        run_id=run.id,
+                        attempt=run.attempt,
+                        state=RunState(state),
+                        started_at=run.started_at,
+                        finished_at=run.finished_at or at,
+                        log=run.log,
+                        files=run.files,
+                        excerpt=run.excerpt,
+                        detail=f"Resolved by {caller.name}" + (f": {note}" if note else ""),
+                    ),
+                ),
+            )
+        )
+        if run.id not in finished:
+            raise Conflict(
+                "cannot resolve the run: it is too old, or its result has already been recorded"
+            )
+        return run_json(self._find(self._state_client.state, caller, run.id))
+
+    # Finding
+
+    def _progress(self) -> dict[str, float]:
+        """Return what running scripts told as `::progress`, as their nodes last reported it."""
+        told: dict[str, float] = {}
+        for report in self._node_reports():
+            told |= report.vitals.progress
+        return told
+
+    async def rows(
+        self,
+        agreed: ClusterState,
+        caller: Caller,
+        where: RunFilter,
+        *,
+        job: str = "",
+        limit: int,
+        before: str = "",
+    ) -> Sequence[Run]:
+        """Return open and final rows in the caller's reach, newest first.
+
+        `job` may be an id or a name; a name that no job has means deleted jobs that had it.
+        """
+        where = msgspec.structs.replace(where, job_ids=job_ids_in_reach(agreed, caller))
+        found: list[Run] = []
+        for job_id in job_ids_of(agreed, job) if job else ("",):
+            of_job = msgspec.structs.replace(where, job_id=job_id)
+            found += await run_page(agreed, self._ledger, of_job, limit=limit, before=before)
+        shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
+        if not caller.is_limited:
+            return shown
+        return [run_in_reach(agreed, self._ledger, caller, run) async for run in paced(shown)]
+
+    def row(self, agreed: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
+        """Return the row of that id, to whose job the caller may do that. Raises NotFound, Forbidden."""
+        return self._find(agreed, caller, run_id, act)
+
+    def _find(self, agreed: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
+        """Return a run to whose job the caller may do that. Raises NotFound, Forbidden."""
+        caller.require_some_job(act)
+        run = agreed.open_runs.get(wanted) or self._ledger.get(wanted) or agreed.run(wanted)
+        if run is not None and is_own_trial(caller, run):
+            return run
+        if run is None or not sees_job_id(agreed, caller, run.job_id):
+            raise _no_run(wanted)
+        if caller.grants:
+            job = agreed.jobs.get(run.job_id)
+            caller.require_job(act, job.spec.tags if job else ())
+        return run_in_reach(agreed, self._ledger, caller, run)
+
+    def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:
+        """Return the nodes that should hold an output: who was named, and who replaced them."""
+        now = keepers(run_id, replicas, members_of(self._state_client.state))
+        return list(dict.fromkeys((*replicas, *now)))
+
+    async def _copies(self, key: LogKey, holders: Iterable[str]) -> dict[str, LogStatus]:
+        """Ask each holder; those that do not answer in time are left out."""
+        names = list(holders)
+        answers = await asyncio.gather(*(self._held_by(name, key) for name in names))
+        return {
+            name: status for name, status in zip(names, answers, strict=True) if status is not None
+        }
+
+    async def _whole(self, run_id: str, ended: Attempt) -> Holders:
+        """Return who has all of the output of an attempt that another one followed."""
+        holders = self._holders(run_id, ended.replicas)
+        held = await self._copies(LogKey(run_id, ended.number), holders)
+        return [name for name, status in held.items() if _is_whole(ended.log, status)]
+
+    async def _absences(self, run: Run, copies: Sequence[Holders]) -> dict[int, Absence]:
+        """Return, by attempt, why a closed log has no copy. `copies` has the holders of each attempt."""
+        logs = [(each.number, each.replicas, each.log) for each in run.attempts]
+        logs.append((run.attempt, run.replicas, run.log))
+        found = {
+            number: await self._absence(LogKey(run.id, number), replicas, log)
+            for (number, replicas, log), holders in zip(logs, copies, strict=True)
+            if log.sha256 and not holders
+        }
+        return {number: reason for number, reason in found.items() if reason is not None}
+
+    async def _absence(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Absence | None:
+        try:
+            async with asyncio.timeout(COPIES_SECONDS):
+                return await self._logs.absence(key, log, self._holders(key.run_id, replicas))
+        except TimeoutError:
+            return Absence.UNREACHABLE
+
+    async def _held_by(self, name: str, key: LogKey) -> LogStatus | None:
+        if name == self._name:
+            return self._logs.status(key)
+        node = self._state_client.state.nodes.get(name)
+        if node is None or self._peers is None or not node.up:
+            return None
+        try:
+            async with asyncio.timeout(COPIES_SECONDS):
+                return await self._peers.log_status(node.http, key)
+        except (CronCordError, TimeoutError):
+            return None  # a node that does not answer is not named as a holder
+
+
+def _no_run(run_id: str) -> NotFound:
+    return NotFound(
+        f"run {run_id[:64]!r} not found",
+        hint="The run may be older than the run history retention period.",
+    )
+
+
+def open_log(run: Json, key: LogKey) -> bool:
+    """Whether the attempt's output may still grow."""
+    return bool(run["attempt"] == key.attempt and run["state"] in OPEN_STATES)
+
+
+def _with_progress(run: Run, told: Mapping[str, float]) -> Run:
+    """Return a running run with its progress as of now; the rest of it is known at its end."""
+    if run.state is not RunState.RUNNING or run.id not in told:
+        return run
+    messages = msgspec.structs.replace(run.messages, progress=told[run.id])
+    return msgspec.structs.replace(run, messages=messages)
+
+
+def _is_whole(log: LogInfo, status: LogStatus) -> bool:
+    """Whether a copy of an output that is over has all of it, as far as that is known."""
+    return not log.sha256 or status.info.sha256 == log.sha256
+
+
+def _check_choice(field: str, values: Values, choices: type[StrEnum]) -> None:
+    if unknown := [it for it in values_of(values) if it not in list(choices)]:
+        message = f"{unknown[0][:64]!r} is not one of {', '.join(choices)}"
+        raise Invalid([FieldError(field, message)])

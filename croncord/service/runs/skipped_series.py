@@ -1,0 +1,131 @@
+"""Long series of skipped ticks in a list of runs, as one entry each."""
+
+from collections.abc import Awaitable, Sequence
+from datetime import datetime
+from typing import Final, Literal, Protocol
+
+import msgspec
+
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
+from croncord.service.schemas import Json, Time, View
+
+LONG: Final = 4
+"""So many skipped ticks in a row are a series; fewer are shown as they are."""
+COUNTED_MAX: Final = 1000
+_BEHIND = "0"
+"""Behind an id, it makes what comes after that id and before the next one."""
+
+
+class Series(msgspec.Struct, frozen=True, kw_only=True):
+    """Skipped ticks that follow each other in the list."""
+
+    after: str
+    """The run in the list that it follows; empty at the beginning."""
+    ticks: tuple[Run, ...]
+    """The newest first, no more than `COUNTED_MAX`."""
+    is_more: bool
+
+
+class SeriesView(View, frozen=True, kw_only=True):
+    """Summary of consecutive skipped runs in a run list.
+
+    `after` is the ID of the run that precedes them in the list.
+    """
+
+    after: str
+    """The run in the list that they follow; empty at its beginning."""
+    count: int
+    is_more: bool
+    """Whether there are more than were counted."""
+    since: Time
+    """Nominal time of the oldest that was counted."""
+    until: Time
+    """Nominal time of the newest."""
+    job: str | None
+    """The job, if all are of one."""
+    reason: str | None
+    """Why, if all have one reason."""
+
+
+def series_json(series: Series) -> Json:
+    """Return a series as the API gives it."""
+    ticks = series.ticks
+    jobs, reasons = {run.job for run in ticks}, {run.reason for run in ticks}
+    view = SeriesView(
+        after=series.after,
+        count=len(ticks),
+        is_more=series.is_more,
+        since=iso_utc(ticks[-1].nominal_time),
+        until=iso_utc(ticks[0].nominal_time),
+        job=ticks[0].job if len(jobs) == 1 else None,
+        reason=ticks[0].reason if len(reasons) == 1 else None,
+    )
+    fields: Json = write_fields(view)
+    return fields
+
+
+Which = Literal["all", "skipped", "others"]
+
+
+class Page(Protocol):
+    """Reads runs, newest first."""
+
+    def __call__(
+        self, which: Which, most: int, before: str, **period: datetime
+    ) -> Awaitable[Sequence[Run]]:
+        """Return at most `most` runs with ids below `before`; `period` is `since`, `until` or both."""
+
+
+async def shorten(
+    page: Page, *, limit: int, before: str
+) -> tuple[list[Run], list[Series], str | None]:
+    """Return rows and series, and the cursor behind them, None at the end of the list."""
+    shown: list[Run] = []
+    series: list[Series] = []
+    at = before
+    while len(shown) + len(series) < limit:
+        rows = await page("all", limit - len(shown) - len(series) + LONG, at)
+        count = _until_series(rows)
+        taken = rows[: min(count, limit - len(shown) - len(series))]
+        shown += taken
+        if taken:
+            at = taken[-1].id
+        if count == len(rows) or len(shown) + len(series) >= limit:
+            return shown, series, at if len(taken) < len(rows) else None
+        ticks, end = await _series_from(page, rows[count:], at)
+        series.append(
+            Series(
+                after=shown[-1].id if shown else "",
+                ticks=tuple(ticks[:COUNTED_MAX]),
+                is_more=len(ticks) > COUNTED_MAX,
+            )
+        )
+        if not end:
+            return shown, series, None
+        at = end + _BEHIND
+    return shown, series, at
+
+
+async def _series_from(page: Page, first: Sequence[Run], before: str) -> tuple[list[Run], str]:
+    """Return the skipped runs that begin with `first`, and the id of the run after them, if any."""
+    others = [run for run in first if run.state is not RunState.SKIPPED]
+    if not others:
+        others += await page("others", 1, before)
+        period = {"since": others[0].nominal_time} if others else {}
+        # The runs may have been deleted since the first read.
+        first = await page("skipped", COUNTED_MAX + 1, before, **period) or first
+    end = others[0].id if others else ""
+    return [run for run in first if run.id > end], end
+
+
+def _until_series(rows: Sequence[Run]) -> int:
+    """Return how many rows come before the first long series; all of them if there is none."""
+    streak = 0
+    for index, run in enumerate(rows):
+        streak = streak + 1 if run.state is RunState.SKIPPED else 0
+        if streak == LONG:
+            return index + 1 - LONG
+    return len(rows)

@@ -1,0 +1,282 @@
+"""Workflow runs: their outcome and their steps."""
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from datetime import datetime
+from statistics import median
+from typing import Final
+
+from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.outcome import (
+    GroupOutcome,
+    StepOutcome,
+    WorkflowOutcome,
+    WorkflowState,
+    event_order,
+    group_outcome,
+    workflow_outcome,
+)
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import RunSummary, summary_of
+from croncord.errors import NotFound
+from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.vitals import NodeReport
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import job_in_reach, run_in_reach, text_in_reach
+from croncord.service.lookup import job_ids_in_reach, sees_job_id
+from croncord.service.runs.pending_reason import waits_for
+from croncord.service.runs.service import RunService
+from croncord.service.schemas import Json, RunView, Time, View, run_json
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+
+ROWS_MAX: Final = 1000
+"""The view of a workflow run lists so many of its newest runs. Its outcome counts all."""
+_ALL_ROWS: Final = 1_000_000
+_ENOUGH: Final = 3
+"""From so many runs on it is known how long a job usually takes."""
+_HISTORIES_MAX: Final = 100
+"""The run history is read for the steps of workflows up to this size."""
+WAITING, NOT_STARTED = "waiting", "not_started"
+
+
+class FlowPart(View, frozen=True, kw_only=True):
+    """A step of a workflow: one job and its runs in that workflow."""
+
+    job: str
+    job_id: str
+    state: str
+    """That of its runs: the open one, else the worst. Before it has any `waiting`, or `not_started` when
+    it will have none."""
+    summary: str
+    """For several runs, for example `failed on 1 of 4 nodes`; otherwise empty."""
+    is_needed: bool
+    """False if the step's condition was not met, so that it did not have to run."""
+    after: list[str]
+    """The jobs of the flow that it runs after."""
+    after_mode: str
+    text: str
+    """What it waits for, or why it did not start."""
+    usual_ms: int | None
+    """How long it usually takes; null when too few runs are known."""
+    runs: list[RunView]
+    """The newest first."""
+    go_on_from: list[str]
+    """Those of them at which the flow stopped, and from which it can go on."""
+
+
+class FlowView(View, frozen=True, kw_only=True):
+    """One execution of a workflow.
+
+    It contains the first run and the downstream runs that it triggered, grouped into steps (`parts`).
+    """
+
+    flow: str
+    state: str
+    """`running`; `succeeded` if every step that had to run succeeded; otherwise `failed`."""
+    outcome: WorkflowState
+    """Like `state`, but `incomplete` if no step failed and a step was skipped or never started."""
+    summary: str
+    """For example `2 of 5 steps succeeded`."""
+    nominal_time: Time
+    parts: list[FlowPart]
+    """Each after those that it runs after."""
+    is_more: bool
+    """Whether it has more runs than are told."""
+
+
+class FlowService:
+    """Reads workflow runs."""
+
+    def __init__(
+        self,
+        state_client: StateClient,
+        ledger: Ledger,
+        runs: RunService,
+        node_reports: Callable[[], Sequence[NodeReport]],
+    ) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._runs = runs
+        self._node_reports = node_reports
+
+    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
+        """Return the workflow run that a run belongs to.
+
+        The state is that of all steps; the steps are those that the caller may see.
+        """
+        agreed = await self._state_client.read(stale=stale)
+        asked = self._runs.row(agreed, caller, run_id)
+        rows = workflow_runs(
+            agreed, self._ledger, run_record(agreed, self._ledger, asked.id).flow_id
+        )
+        jobs = _jobs(agreed, rows)
+        await checkpoint()
+        whole = shown = workflow_outcome(rows, jobs)
+        if caller.is_limited:
+            await checkpoint()
+            agreed = self._state_client.state
+            rows = [run for run in rows if sees_job_id(agreed, caller, run.job_id)]
+            visible = (job for job in jobs.values() if sees_job_id(agreed, caller, job.id))
+            jobs = {job.id: job_in_reach(agreed, caller, job) for job in visible}
+            shown = _restricted(whole, workflow_outcome(rows, jobs))
+        by_job: dict[str, list[Run]] = {}
+        async for run in paced(rows[:ROWS_MAX]):
+            by_job.setdefault(run.job_id, []).append(
+                run_in_reach(self._state_client.state, self._ledger, caller, run)
+            )
+        usual = await self._usual(caller, jobs)
+        names = {step.job for step in shown.steps}
+        parts = []
+        async for step in paced(shown.steps):
+            runs = by_job.get(step.job_id, [])
+            shown_runs = [run_json(run) async for run in paced(runs)]
+            part = _part(step, jobs.get(step.job_id), shown_runs, names)
+            if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
+                part["text"] = self._waits(self._state_client.state, caller, waiting)
+            parts.append(part | {"usual_ms": usual.get(step.job_id)})
+        return {
+            "flow": asked.flow_id,
+            "state": "failed" if whole.state == "incomplete" else whole.state,
+            "outcome": whole.state,
+            "summary": whole.text_for(shown.steps),
+            "nominal_time": iso_utc(asked.nominal_time),
+            "parts": parts,
+            "is_more": len(rows) > ROWS_MAX,
+        }
+
+    def group(self, run_id: str) -> GroupOutcome:
+        """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
+        agreed = self._state_client.state
+        run = run_record(agreed, self._ledger, run_id)
+        return group_outcome(workflow_runs(agreed, self._ledger, run.flow_id, run.job_id) or [run])
+
+    def workflow(self, run_id: str) -> WorkflowOutcome:
+        """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
+        agreed = self._state_client.state
+        rows = workflow_runs(agreed, self._ledger, run_record(agreed, self._ledger, run_id).flow_id)
+        return workflow_outcome(rows, _jobs(agreed, rows))
+
+    def is_of_several(self, caller: Caller, run_id: str) -> bool:
+        """Whether a run belongs to a flow of more than itself, by this node's own copy."""
+        agreed = self._state_client.state
+        run = self._runs.row(agreed, caller, run_id)
+        follow = run.fire_dependents and agreed.jobs_after(run.job)
+        if run.upstream or run.shard_count > 1 or follow:
+            return True
+        seen = job_ids_in_reach(agreed, caller)
+        others = {it.job_id for it in workflow_runs(agreed, self._ledger, run.flow_id)} - {
+            run.job_id
+        }
+        return any(seen is None or job_id in seen for job_id in others)
+
+    async def _usual(self, caller: Caller, job_ids: Collection[str]) -> dict[str, int | None]:
+        """Return the typical duration of each job; in a large workflow, from its last few runs."""
+        if len(job_ids) <= _HISTORIES_MAX:
+            recent = await self._runs.recent(caller, job_ids)
+            return {job_id: _usual_ms(rows) for job_id, rows in recent.items()}
+        return {
+            job_id: _usual_ms(map(summary_of, self._state_client.state.recent.get(job_id, ())))
+            async for job_id in paced(job_ids)
+        }
+
+    def _waits(self, agreed: ClusterState, caller: Caller, run: Run) -> str:
+        now, leader = self._state_client.now(), self._state_client.leader()
+        step = waits_for(agreed, run, now, leader, self._node_reports())
+        return text_in_reach(agreed, self._ledger, caller, step.text)
+
+
+def run_record(agreed: ClusterState, ledger: Ledger, run_id: str) -> Run:
+    """Return a run without a permission check. Raises NotFound."""
+    run = agreed.open_runs.get(run_id) or ledger.get(run_id) or agreed.run(run_id)
+    if run is None:
+        raise NotFound(f"run {run_id[:64]!r} not found")
+    return run
+
+
+def workflow_runs(
+    agreed: ClusterState, ledger: Ledger, flow_id: str, job_id: str = ""
+) -> list[Run]:
+    """Return the runs of a workflow run, or those of one job in it, the newest first."""
+    where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
+    found = {run.id: run for run in ledger.page(where, limit=_ALL_ROWS)}
+    if first := ledger.get(flow_id) or agreed.run(flow_id):
+        found[first.id] = first
+    found |= {run.id: run for run in agreed.runs_of_flow(flow_id)}
+    rows = (run for run in found.values() if job_id in ("", run.job_id))
+    return sorted(rows, key=event_order, reverse=True)
+
+
+def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
+    """Return the jobs of a workflow run, with those that may follow and were part of it at its time."""
+    begun = min(run.decided_at for run in rows)
+    is_over = not any(run.is_open for run in rows)
+    ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
+    found = {run.job_id: agreed.jobs[run.job_id] for run in rows if run.job_id in agreed.jobs}
+    starting = {run.job_id for run in rows if run.fire_dependents}
+    todo = [job for job in found.values() if job.id in starting]
+    while todo:
+        upstream = todo.pop()
+        for job in agreed.jobs_after(upstream.name):
+            if job.id in found or job.created_at > begun:
+                continue
+            if ended is None or not _was_added_after(agreed, job, upstream, ended):
+                found[job.id] = job
+                todo.append(job)
+    return found
+
+
+def _was_added_after(agreed: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
+    """Whether the retained versions show that a job gained its dependency on another after that time."""
+    earlier = agreed.versions.current_at(job.id, at)
+    # The upstream job may have been renamed.
+    if earlier is None or len(earlier.spec.after) >= len(job.spec.after):
+        return False
+    return all(entry.job != upstream.name for entry in earlier.spec.after)
+
+
+def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOutcome:
+    """Return the visible steps with their true results, and with texts that name only visible jobs."""
+    true = {step.job_id: step for step in whole.steps}
+    steps = []
+    for step in visible.steps:
+        known = true.get(step.job_id, step)
+        steps.append(known._replace(text=step.text if step.result == known.result else ""))
+    return WorkflowOutcome(tuple(steps))
+
+
+def _part(step: StepOutcome, job: Job | None, runs: list[Json], names: Collection[str]) -> Json:
+    """Return a step of the view; `names` are the jobs of all steps."""
+    group = step.group
+    if group is None:
+        state = WAITING if step.result == "open" else NOT_STARTED
+    else:
+        state = str(group.state)
+    after = [] if job is None else [entry.job for entry in job.spec.after if entry.job in names]
+    return {
+        "job": step.job,
+        "job_id": step.job_id,
+        "state": state,
+        "summary": group.text if group is not None and len(group.runs) > 1 else "",
+        "is_needed": step.result != "not_needed",
+        "after": list(dict.fromkeys(after)),
+        "after_mode": "any" if job is None else job.spec.after_mode,
+        "text": step.text,
+        "runs": runs,
+        "go_on_from": [run.id for run in group.runs if _has_stopped(run)] if group else [],
+    }
+
+
+def _has_stopped(run: Run) -> bool:
+    """Whether the flow stopped at a run, and not because of one before it."""
+    is_good = run.is_open or run.state is RunState.SUCCEEDED
+    return not is_good and run.reason is not Reason.DEPENDENCY_FAILED
+
+
+def _usual_ms(rows: Iterable[RunSummary]) -> int | None:
+    """Return the median of those that succeeded."""
+    took = [row["duration_ms"] for row in rows if row["state"] == "succeeded"]
+    known = [each for each in took if each is not None]
+    return round(median(known)) if len(known) >= _ENOUGH else None

@@ -1,0 +1,430 @@
+"""API schemas for jobs and runs, and `View`, the base class of all response schemas.
+
+The classes are the interface; `croncord.web.api.openapi` publishes them. Times are text with
+milliseconds and `Z`.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
+from types import MappingProxyType
+from typing import Annotated, Any, Final, Self
+
+import msgspec
+
+from croncord.domain.feature_level import drop_unset
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.result import JobResult
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job, JobSpec, script_sha256
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import describe_states, group_outcome
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.domain.runs.summary import ms_between
+from croncord.service.jobs.next_allowed_time import asked_for
+from croncord.state.state import ClusterState
+
+Json = dict[str, Any]
+Rows = list[Json]
+
+Time = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
+
+_LISTED_MAX: Final = 500
+
+
+class View(msgspec.Struct, frozen=True, kw_only=True):
+    """Base of all answers."""
+
+    @classmethod
+    def of(cls, value: object, **more: Any) -> Self:
+        """Return it with `more`, and all else from the fields of a value that have the same names."""
+        for name in cls.__struct_fields__:
+            if name not in more:
+                field = getattr(value, name)
+                if type(field) is datetime:
+                    field = iso_utc(field)
+                more[name] = list(field) if type(field) is tuple else field
+        return cls(**more)
+
+
+class LastRun(View, frozen=True, kw_only=True):
+    """The outcome of a job's newest due time with a finished run.
+
+    If the job ran on several nodes, this is the run with the worst result, and `summary` is a text
+    such as "failed on 1 of 4 nodes". While the finished runs have all succeeded and other nodes
+    are still active, it is one of the active runs.
+    """
+
+    id: str
+    state: str
+    summary: str
+    nominal_time: Time
+    finished_at: Time | None
+    exit_code: int | None
+
+
+class PlacementView(View, frozen=True, kw_only=True):
+    """The nodes that can currently run a job.
+
+    `matching` lists the nodes that match the job's target. `available` lists the matching nodes
+    that are up, are not draining and have free capacity.
+    """
+
+    matching: list[str]
+    """Those that its target names, by name."""
+    available: list[str]
+    """Those of them that are up, not draining, and have room."""
+    total: int
+    """All nodes of the cluster."""
+    text: str
+
+
+class JobFacts(View, frozen=True, kw_only=True):
+    """What the cluster adds to a job's definition; read only."""
+
+    id: str
+    version: int
+    state: str
+    """`paused`, `running`, `waiting`, or the state of the last run."""
+    next_run: Time | None
+    """The next tick that its calendars let run, or an earlier time at which somebody wants a run."""
+    last_run: LastRun | None
+    running: int
+    """Open runs: running, or waiting for their turn."""
+    created_at: Time
+    updated_at: Time
+    updated_by: str
+    script_sha256: str
+    script_bytes: int
+    placement: PlacementView | None
+    """Which nodes match now; null in lists."""
+
+
+class LogView(View, frozen=True, kw_only=True):
+    """Size, completeness and replication status of a run's logs."""
+
+    bytes: int
+    lines: int
+    truncated_bytes: int
+    sha256: str
+    complete: bool
+    recovered: str
+    """`quorum` or `partial` when its node was lost and the others agreed on what they have."""
+    copies: list[str] | None
+    """Nodes that said they hold it; null in lists, where nobody was asked."""
+    unavailable: str | None
+    """Why no node provides it: `deleted` to free disk space or by retention, `lost` on all nodes, or
+    `unreachable` while a node that may have it is down. Null if it is available, and in lists."""
+    confirmed_bytes: int | None
+    """So much of it is on disk on a majority of the nodes that keep it; null in lists."""
+
+
+class FilesView(View, frozen=True, kw_only=True):
+    """Summary of a run's artifacts: the files that its script wrote to `$CRONCORD_FILES`.
+
+    `left_out` counts the files that were not stored.
+    """
+
+    count: int
+    bytes: int
+    left_out: int
+    """So many were not kept."""
+
+
+class Messages(View, frozen=True, kw_only=True):
+    """The annotations, outputs and progress that a script reported.
+
+    Secrets in `outputs` are masked. `rejected_outputs` has the cause for each output that was not accepted.
+    """
+
+    progress: float | None
+    metrics: dict[str, float]
+    notices: list[str]
+    outputs: dict[str, str]
+    rejected_outputs: dict[str, str]
+
+
+class KillView(View, frozen=True, kw_only=True):
+    """A request to kill a run, and the progress of that request."""
+
+    requested_at: Time
+    by: str
+    grace_seconds: int
+    reason: str
+    signalled_at: Time | None
+    confirmed_at: Time | None
+    survivors: list[int]
+
+
+class ApprovalView(View, frozen=True, kw_only=True):
+    """Approval status of a manual run that requires approval.
+
+    The run is skipped if it is not approved by the time in `until`.
+    """
+
+    role: str
+    """Of who may give it: `operator` or `admin` of the job."""
+    asked_by: str
+    """Who may not."""
+    until: Time
+    """Then the run is skipped."""
+    by: str
+    """Who gave it; empty for nobody yet."""
+    at: Time | None
+
+
+class AttemptView(View, frozen=True, kw_only=True):
+    """An earlier attempt of a run that was retried."""
+
+    number: int
+    node: str
+    state: str
+    reason: str | None
+    claimed_at: Time | None
+    started_at: Time | None
+    finished_at: Time | None
+    duration_ms: int | None
+    exit_code: int | None
+    signal: int | None
+    log: LogView
+    files: FilesView
+
+
+class RunView(View, frozen=True, kw_only=True):
+    """A run record.
+
+    `nominal_time` is the scheduled time, `flow` is the workflow ID, `given` lists the input files,
+    and `files` summarizes the artifacts.
+    """
+
+    id: str
+    job: str
+    job_id: str
+    job_version: int
+    script_sha256: str
+    nominal_time: Time
+    due_at: Time
+    trigger: str
+    state: str
+    reason: str | None
+    by: str
+    is_later: bool
+    """Whether it waits for a time that somebody asked for."""
+    detail: str
+    unusual: str
+    """How it is far from what is usual for the job: `took 4 s; 18 of the last 20 took 9 to 11 min`."""
+    environment: dict[str, str]
+    """Its parameters, and variables for this run only."""
+    secrets: list[str]
+    """Names of its secret parameters; their values are never shown."""
+    given: dict[str, str]
+    """Names of the files that it was started with, by parameter. As `PARAMETER/NAME` they are among the
+    run's files of attempt 0."""
+    approval: ApprovalView | None
+    upstream: str
+    """The run of the upstream job that triggered this run."""
+    flow: str
+    """The ID of the first run of the workflow run, or this run's own ID if that run is hidden."""
+    rerun_of: str
+    """The run that this run repeats and supersedes."""
+    fire_dependents: bool
+    backfill: str
+    """Which backfill it belongs to."""
+    locks: list[str]
+    """Held from the assignment to the end."""
+    target: str
+    shard_index: int
+    shard_count: int
+    node: str | None
+    replicas: list[str]
+    """Nodes that are to keep the output, the executing one first."""
+    attempt: int
+    attempts: list[AttemptView]
+    fence: int
+    decided_at: Time
+    decided_by: str
+    """`node:n1` for the leader that decided it, or who asked."""
+    decided_term: int
+    assigned_at: Time | None
+    assigned_by: str
+    assigned_term: int
+    claimed_at: Time | None
+    started_at: Time | None
+    finished_at: Time | None
+    ended_by: str
+    ended_term: int
+    lost_at: Time | None
+    """When it was given up as lost, if its node came back with it since."""
+    reconnected_at: Time | None
+    """When its node came back with it."""
+    lateness_ms: int | None
+    duration_ms: int | None
+    exit_code: int | None
+    signal: int | None
+    cpu_seconds: float | None
+    max_rss_bytes: int | None
+    log: LogView
+    files: FilesView
+    kill: KillView | None
+    messages: Messages
+    excerpt: str
+    waits_for: str
+    """Why a pending run does not run yet; told when one run is asked for."""
+
+
+def iso(instant: datetime | None) -> str | None:
+    """Return an instant as the API writes it, None for none."""
+    return None if instant is None else iso_utc(instant)
+
+
+def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
+    """Return the definition as a person would send it."""
+    fields: Json = write_fields(spec)
+    drop_unset(spec, fields)
+    fields["schedule"] = spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule)
+    fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
+    fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])
+    fields["after"], fields["locks"] = list(fields["after"]), list(fields["locks"])
+    if "parameters" in fields:
+        fields["parameters"] = [
+            {**it, "choices": list(it["choices"])} for it in fields["parameters"]
+        ]
+    fields["start_at"], fields["end_at"] = iso(spec.start_at), iso(spec.end_at)
+    if not script:
+        del fields["script"]
+    return fields
+
+
+def job_state(state: ClusterState, job: Job) -> str:
+    """Return `paused`, `running`, `waiting`, or the state of the last run."""
+    return "paused" if job.spec.paused else _busy_state(state, job.id) or _last_state(state, job.id)
+
+
+def _busy_state(state: ClusterState, job_id: str) -> str:
+    """Return `running` or `waiting` if the job has such a run. Reads no queued runs."""
+    if state.count_runs(job_id) == len(state.later_runs(job_id)):
+        return ""
+    is_running = any(run.state is RunState.RUNNING for run in state.active_runs(job_id))
+    return "running" if is_running else "waiting"
+
+
+def _last_state(state: ClusterState, job_id: str) -> str:
+    return state.last_state(job_id) or "waiting"
+
+
+def _last_run(result: JobResult, active: Iterable[Run]) -> LastRun | None:
+    worst = result.worst
+    if worst is None:
+        return None
+    others = [run for run in active if run.target and run.nominal_time == worst.nominal_time]
+    if worst.state is not RunState.SUCCEEDED or not others:
+        return LastRun.of(worst, summary=result.text)
+    group = group_outcome(others)
+    summary = describe_states([run.state for run in others], group.run.shard_count)
+    return LastRun.of(group.run, summary=summary)
+
+
+def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[str, int]:
+    """Return how many of these jobs, or of all jobs for None, are in each state."""
+    counted = state.jobs if job_ids is None else job_ids
+    counts = Counter(
+        state.last_states if job_ids is None else filter(None, map(state.last_state, job_ids))
+    )
+    counts["waiting"] += len(counted) - counts.total()
+    busy = {job_id: _busy_state(state, job_id) for job_id in state.jobs_with_runs()}
+    busy |= dict.fromkeys(state.paused_jobs, "paused")
+    busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
+    counts.update(busy[job_id] for job_id in busy_ids)
+    counts -= Counter(_last_state(state, job_id) for job_id in busy_ids)
+    return dict(counts)
+
+
+class ListedSpecs:
+    """Definitions as lists show them, kept: a page is asked for again whenever one of its jobs runs."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[JobSpec, Json]] = {}
+
+    def of(self, job: Job) -> Json:
+        """Return the definition without its script. Read only."""
+        known = self._known.get(job.id)
+        if known is None or known[0] is not job.spec:
+            if len(self._known) >= _LISTED_MAX:
+                self._known.clear()
+            known = self._known[job.id] = job.spec, spec_json(job.spec, script=False)
+        return known[1]
+
+
+def facts_json(
+    job: Job, state: ClusterState, *, next_run: datetime | None, where: PlacementView | None = None
+) -> Json:
+    """Return what the cluster adds to a job's definition; answers have them side by side."""
+    runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
+    facts = JobFacts.of(
+        job,
+        state=job_state(state, job),
+        next_run=iso(min(filter(None, (next_run, asked_for(state, job))), default=None)),
+        last_run=_last_run(state.result_of(job.id), runs),
+        running=len(runs),
+        script_sha256=script_sha256(job.spec.script),
+        script_bytes=len(job.spec.script.encode()),
+        placement=where,
+    )
+    added: Json = write_fields(facts)
+    return added
+
+
+def run_json(
+    run: Run,
+    *,
+    copies: list[str] | None = None,
+    earlier_copies: Sequence[list[str] | None] | None = None,
+    absences: Mapping[int, str] = MappingProxyType({}),
+    log: LogInfo | None = None,
+    confirmed_bytes: int | None = None,
+    waits_for: str = "",
+) -> Json:
+    """Return a run; `log` replaces what the row says of the output, while that still grows.
+
+    `copies` has the output of the last attempt, `earlier_copies` that of each attempt before it.
+    `absences` has the reason, by attempt, why a log has no copy.
+    """
+    wheres = earlier_copies or [None] * len(run.attempts)
+    view = RunView.of(
+        run,
+        secrets=[secret.name for secret in run.secrets],
+        given=run.given.names if run.given else {},
+        approval=ApprovalView.of(run.approval) if run.approval else None,
+        attempts=[
+            AttemptView.of(
+                attempt,
+                duration_ms=ms_between(attempt.started_at, attempt.finished_at),
+                log=LogView.of(
+                    attempt.log,
+                    copies=where,
+                    unavailable=absences.get(attempt.number),
+                    confirmed_bytes=None,
+                ),
+                files=FilesView.of(attempt.files),
+            )
+            for attempt, where in zip(run.attempts, wheres, strict=True)
+        ],
+        lost_at=iso(run.reconnected.lost_at) if run.reconnected else None,
+        reconnected_at=iso(run.reconnected.at) if run.reconnected else None,
+        flow=run.flow_id,
+        is_later=run.is_later and run.is_open,
+        lateness_ms=ms_between(run.due_at, run.started_at),
+        duration_ms=ms_between(run.started_at, run.finished_at),
+        log=LogView.of(
+            log or run.log,
+            copies=copies,
+            unavailable=absences.get(run.attempt),
+            confirmed_bytes=confirmed_bytes,
+        ),
+        files=FilesView.of(run.files),
+        messages=Messages.of(run.messages),
+        kill=KillView.of(run.kill) if run.kill else None,
+        waits_for=waits_for,
+    )
+    fields: Json = write_fields(view)
+    return fields
