@@ -87,7 +87,7 @@ from croncord.web.app import create_app
 from croncord.web.listen import listen
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.peer_routes import cluster_id_route, join_route, peer_routes
-from croncord.web.worker_door import WorkerDoor
+from croncord.web.worker_routes import WorkerDoor
 
 log = logging.getLogger(__name__)
 

@@ -11,6 +11,7 @@ from croncord.web.api.body import JSON_BYTES_MAX
 from croncord.web.api.metrics import REQUESTS, RequestTally
 from croncord.web.api.table import ENDPOINTS
 from croncord.web.api.waiting import end_waits_on_shutdown
+from croncord.web.app_keys import SERVICES, SITE, Site
 from croncord.web.errors import ErrorPage
 from croncord.web.middleware import (
     check_caller,
@@ -20,7 +21,6 @@ from croncord.web.middleware import (
     take_form,
     tell_errors,
 )
-from croncord.web.parts import SERVICES, SITE, Site
 from croncord.web.reads import READS, limit_reads
 from croncord.web.routes import with_any_names
 from croncord.web.stream import end_streams_on_shutdown

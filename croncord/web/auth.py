@@ -15,9 +15,9 @@ from aiohttp import web
 from croncord.errors import Forbidden, NotReady, Unauthenticated
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
+from croncord.web.app_keys import SERVICES
 from croncord.web.forms import form_of
-from croncord.web.parts import SERVICES
-from croncord.web.visit import visit_of
+from croncord.web.request_origin import visit_of
 
 KNOWN_SECONDS = 365 * 86400
 CSRF_HEADER = "X-CSRF-Token"

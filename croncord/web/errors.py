@@ -17,7 +17,7 @@ from croncord.errors import (
     OutcomeUnknown,
     TooLarge,
 )
-from croncord.web.parts import is_api
+from croncord.web.app_keys import is_api
 
 _log = logging.getLogger(__name__)
 _RETRY_AFTER_SECONDS = 1

@@ -14,9 +14,9 @@ from aiohttp import web
 
 from croncord.domain.public_url import DEFAULT_PORTS, host_and_port
 from croncord.errors import CronCordError, Forbidden, Malformed
+from croncord.web.app_keys import SERVICES, SITE
 from croncord.web.auth import SAFE_METHODS
-from croncord.web.parts import SERVICES, SITE
-from croncord.web.visit import visit_of
+from croncord.web.request_origin import visit_of
 
 _OWN_SITE = frozenset({"same-origin", "none"})
 _THROUGH_FORWARDERS = frozenset({"/internal/v1/join", "/internal/v1/worker"})

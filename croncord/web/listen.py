@@ -10,9 +10,9 @@ from aiohttp.web_protocol import RequestHandler
 
 from croncord.text.os_errors import cannot_listen
 from croncord.tls.node_certificate import NodeTls
-from croncord.web.parts import SITE
+from croncord.web.app_keys import SITE
+from croncord.web.request_origin import take_requests_as_sent
 from croncord.web.tls_listener import BACKLOG, TlsDoor
-from croncord.web.visit import take_requests_as_sent
 
 GUESTS_MAX: Final = 512
 """Connections held at once. Half of the descriptors that a process has by default: scripts, files

@@ -14,12 +14,12 @@ from croncord.errors import Malformed, NotReady, Unauthenticated
 from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
 from croncord.web import auth, errors
 from croncord.web.api.body import BODY_SECONDS
+from croncord.web.app_keys import SERVICES, SITE, has_left, is_api, is_public, path_for_logs
 from croncord.web.forms import ANONYMOUS_LIMIT, brings_files, drop_stored, form_of, limit_form
 from croncord.web.host_check import check_host, check_origin, is_own_machine
-from croncord.web.parts import SERVICES, SITE, has_left, is_api, is_public, path_for_logs
+from croncord.web.request_origin import lead_back, visit_of
 from croncord.web.stream import stream_ended
 from croncord.web.uploads import check_upload
-from croncord.web.visit import lead_back, visit_of
 
 RequestCounter = Callable[[str, str, int], None]
 

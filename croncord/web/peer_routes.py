@@ -33,8 +33,8 @@ from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
 from croncord.tls.node_certificate import names_in
 from croncord.web.api.body import read_bytes
-from croncord.web.parts import SERVICES, has_left
-from croncord.web.worker_door import WorkerDoor
+from croncord.web.app_keys import SERVICES, has_left
+from croncord.web.worker_routes import WorkerDoor
 
 PATH: Final = "/internal/v1/join"
 JOIN_BYTES_MAX: Final = 16 * 1024

@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 from croncord.clock.pacing import ReadBudget
 from croncord.errors import NotReady
 from croncord.web import auth
-from croncord.web.parts import has_left, is_public, is_refresh
+from croncord.web.app_keys import has_left, is_public, is_refresh
 
 READS: web.AppKey[ReadBudget] = web.AppKey("reads", ReadBudget)
 

@@ -4,8 +4,8 @@ from aiohttp import web
 
 from croncord.domain.jobs.field_table import value_of
 from croncord.service import Caller
+from croncord.web.app_keys import SERVICES
 from croncord.web.forms import NO_FILES_LIMIT, brings_files, limit_form
-from croncord.web.parts import SERVICES
 
 
 async def check_upload(request: web.Request, caller: Caller) -> None:

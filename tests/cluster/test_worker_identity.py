@@ -28,7 +28,7 @@ from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.worker import KEY_HEADER, OwnKey
 from croncord.raft.invitation import JoinCall
-from croncord.web.parts import PUBLIC_PATHS, SECRET_PREFIXES
+from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 from croncord.web.peer_routes import join_route, peer_routes
 
 pytestmark = pytest.mark.cluster

@@ -8,8 +8,8 @@ from aiohttp.test_utils import TestClient, TestServer
 from sample_services import ADMIN_TOKEN, PASSWORD
 
 from croncord.web.app import create_app
-from croncord.web.parts import SITE
-from croncord.web.visit import take_requests_as_sent
+from croncord.web.app_keys import SITE
+from croncord.web.request_origin import take_requests_as_sent
 
 
 class NodeServer(TestServer):

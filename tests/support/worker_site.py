@@ -35,7 +35,7 @@ from croncord.state.commands import (
     TriggerRun,
     encode_command,
 )
-from croncord.web.worker_door import WorkerDoor
+from croncord.web.worker_routes import WorkerDoor
 
 ME, DISK = "w1", "d1"
 

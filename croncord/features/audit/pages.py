@@ -9,8 +9,8 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.moment import moment
 from croncord.web.pages.paging import SIZE, shown
+from croncord.web.pages.url_times import moment
 from croncord.web.query import address
 
 _TEXTS = ("by", "subject", "action")

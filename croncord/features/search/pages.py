@@ -16,7 +16,7 @@ from croncord.service.schemas import Json
 from croncord.text.ansi import plain_text
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.moment import moment
+from croncord.web.pages.url_times import moment
 from croncord.web.query import address
 from croncord.web.stream import send_bytes
 

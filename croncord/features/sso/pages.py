@@ -7,10 +7,10 @@ from aiohttp import web
 from croncord.errors import CronCordError
 from croncord.features.sso.service import ERRAND_SECONDS
 from croncord.web import auth
+from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.sign_in import show_sign_in
 from croncord.web.query import local_path
-from croncord.web.visit import visit_of
+from croncord.web.request_origin import visit_of
 
 CALLBACK: Final = "/login/oidc/callback"
 

@@ -32,7 +32,7 @@ from croncord.web.forms import (
     pieces_of,
     store,
 )
-from croncord.web.visit import site_of
+from croncord.web.request_origin import site_of
 
 _FORM: Final = re.compile(rb"\w+=[^\s&]*(&\w+=[^\s&]*)*", re.ASCII)
 """A form as it is sent. A file has line ends."""

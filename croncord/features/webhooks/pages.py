@@ -9,7 +9,7 @@ from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.query import job_path
-from croncord.web.visit import site_of
+from croncord.web.request_origin import site_of
 
 _FIELDS = ("name", "purpose", "events", "branches", "respect_pauses")
 

@@ -1,6 +1,6 @@
 """A worker's connection to a member: one request over HTTP that both sides go on speaking in.
 
-See `croncord.protocol.worker`; the other end is `croncord.web.worker_door`. Plain streams do, and spare
+See `croncord.protocol.worker`; the other end is `croncord.web.worker_routes`. Plain streams do, and spare
 each worker the 10 MiB that an HTTP library takes.
 """
 

@@ -19,7 +19,7 @@ from croncord.service import Caller, Services
 from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
 from croncord.web import auth
 from croncord.web.api.body import JSON_BYTES_MAX, read_object
-from croncord.web.parts import SERVICES
+from croncord.web.app_keys import SERVICES
 from croncord.web.query import Pairs, single_valued
 
 Q = TypeVar("Q", bound=Value)

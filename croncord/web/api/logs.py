@@ -12,7 +12,7 @@ from croncord.errors import FieldError, Invalid, Malformed
 from croncord.protocol.ports import LogChunk
 from croncord.service.schemas import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery
-from croncord.web.output import Output, count_lines, without_first_lines
+from croncord.web.log_reader import Output, count_lines, without_first_lines
 from croncord.web.stream import Event, send_bytes, send_events
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]

@@ -12,12 +12,12 @@ from croncord.features.secrets import api as secrets
 from croncord.features.webhooks import api as job_addresses
 from croncord.features.workflows import api as flows
 from croncord.web.api import (
-    access,
+    auth,
     cluster,
     events,
     health,
     job_checks,
-    job_questions,
+    job_why,
     jobs,
     join_tokens,
     logs,
@@ -39,7 +39,7 @@ _NOUNS = (
     jobs,
     job_checks,
     imports,
-    job_questions,
+    job_why,
     job_addresses,
     pings,
     runs,
@@ -55,7 +55,7 @@ _NOUNS = (
     timeline,
     events,
     audit,
-    access,
+    auth,
 )
 _DESCRIBED: tuple[Endpoint, ...] = tuple(e for noun in _NOUNS for e in noun.ENDPOINTS)
 

@@ -8,7 +8,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
-from croncord.web.parts import has_left
+from croncord.web.app_keys import has_left
 
 WAIT_SECONDS_MAX: Final = 3600
 _PAUSE_SECONDS: Final = 0.2

@@ -14,28 +14,28 @@ from croncord.features.webhooks.pages import JobAddressesPage
 from croncord.features.workflows.pages import FlowPage
 from croncord.protocol.ports import RunLogs
 from croncord.service import Services
-from croncord.web.pages.bulk import BulkPages
+from croncord.web.pages.auth.login import Door
+from croncord.web.pages.auth.settings import SettingsPages
 from croncord.web.pages.cluster import ClusterPage
-from croncord.web.pages.day import DayPage
-from croncord.web.pages.edit import JobEditor
 from croncord.web.pages.find import FindPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
-from croncord.web.pages.job import JobPage
-from croncord.web.pages.jobs import JobList
+from croncord.web.pages.jobs.bulk import BulkPages
+from croncord.web.pages.jobs.day import DayPage
+from croncord.web.pages.jobs.detail import JobPage
+from croncord.web.pages.jobs.edit import JobEditor
+from croncord.web.pages.jobs.listing import JobList
+from croncord.web.pages.jobs.versions import VersionPage
+from croncord.web.pages.jobs.why import WhyPage
 from croncord.web.pages.live import ChangeStream, SharedPages
-from croncord.web.pages.login import Door
 from croncord.web.pages.nodes import NodePages
-from croncord.web.pages.output import OutputStream
 from croncord.web.pages.overview import Overview
 from croncord.web.pages.preferences import Chrome
 from croncord.web.pages.problem import render_error
 from croncord.web.pages.repeated_parameters import check_repeated_parameters
-from croncord.web.pages.run import RunPage
-from croncord.web.pages.run_with import RunWithPage
-from croncord.web.pages.runs import RunList
-from croncord.web.pages.settings import SettingsPages
-from croncord.web.pages.versions import VersionPage
-from croncord.web.pages.why import WhyPage
+from croncord.web.pages.runs.detail import RunPage
+from croncord.web.pages.runs.listing import RunList
+from croncord.web.pages.runs.log_stream import OutputStream
+from croncord.web.pages.runs.start_form import RunWithPage
 from croncord.web.routes import with_any_names
 
 __all__ = ["page_routes", "render_error", "setup_pages", "setup_templates"]

@@ -25,11 +25,11 @@ from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
+from croncord.web.app_keys import is_refresh
 from croncord.web.pages.assets import Assets
 from croncord.web.pages.compiling import TemplateCompiler
-from croncord.web.parts import is_refresh
 from croncord.web.query import address, job_path
-from croncord.web.visit import visit_of
+from croncord.web.request_origin import visit_of
 
 THEME, TIMES, KEYS = "croncord_theme", "croncord_times", "croncord_keys"
 ZONE, NOTE = "croncord_zone", "croncord_note"

@@ -15,10 +15,10 @@ from croncord.clock.pacing import checkpoint
 from croncord.errors import CronCordError
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
+from croncord.web.app_keys import is_refresh
 from croncord.web.pages.frame import Frame
-from croncord.web.parts import is_refresh
+from croncord.web.request_origin import visit_of
 from croncord.web.stream import Event, send_events
-from croncord.web.visit import visit_of
 
 INDEX_HEADER: Final = "X-Croncord-Index"
 """The Raft log index of the change that made a page refresh."""

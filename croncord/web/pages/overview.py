@@ -17,12 +17,12 @@ from croncord.schedule import zone_info
 from croncord.service.jobs.attention import FOR
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
-from croncord.web.durations import usual
 from croncord.web.format import instant, stamp
 from croncord.web.pages.attention import attention
 from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
-from croncord.web.pages.history import history
+from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.jobs.history import history
 
 _LIMIT = 200
 _RUNNING, _LATEST, _STRIP = 8, 8, 30

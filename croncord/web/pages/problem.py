@@ -4,12 +4,12 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.web.app_keys import is_refresh
 from croncord.web.errors import Problem
 from croncord.web.forms import form_of, starts_run
+from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
+from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import FRAME, see_other
-from croncord.web.pages.resubmit import LACKS, carried_from, kept_in_page
-from croncord.web.pages.sign_in import show_sign_in
-from croncord.web.parts import is_refresh
 
 _KEPT_BYTES_MAX = 64 * 1024
 

@@ -5,7 +5,7 @@ from types import MappingProxyType
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from croncord.web.parts import is_api
+from croncord.web.app_keys import is_api
 from croncord.web.query import JOB_FILTERS, NODE_FILTERS, RUN_FILTERS, single_valued
 
 _REPEATABLE = MappingProxyType({"/jobs": JOB_FILTERS, "/runs": RUN_FILTERS, "/nodes": NODE_FILTERS})

@@ -9,7 +9,7 @@ from aiohttp import FormData
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, PASSWORD
 
-from croncord.web.pages.resubmit import CHARACTERS_MAX
+from croncord.web.pages.auth.resubmit import CHARACTERS_MAX
 
 SCRIPT = "#!/bin/bash\necho \"<é> & 'quotes'\"\n\n  indented\n"
 JOB = {"name": "night", "schedule": "0 3 * * *", "script": SCRIPT, "timezone": "UTC"}

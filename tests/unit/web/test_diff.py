@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.web.diff import LINES_MAX, compare, script_lines
+from croncord.web.pages.jobs.diff import LINES_MAX, compare, script_lines
 
 BEFORE = {"script": "a\n", "tags": ["x"], "retries": {"count": 0, "backoff": 1.0}, "paused": False}
 

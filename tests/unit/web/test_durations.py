@@ -1,7 +1,7 @@
 import pytest
 
 from croncord.web.charts import cell
-from croncord.web.durations import durations, usual
+from croncord.web.pages.jobs.durations import durations, usual
 
 
 def rows(*runs):

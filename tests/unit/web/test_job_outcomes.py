@@ -13,8 +13,8 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service import Caller
 from croncord.state.commands import ConcludeRuns, Conclusion
-from croncord.web.pages import history
 from croncord.web.pages.attention import attention
+from croncord.web.pages.jobs import history
 
 NODES = tuple(f"n{number}" for number in range(1, 9))
 

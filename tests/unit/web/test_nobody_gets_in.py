@@ -15,7 +15,7 @@ from croncord.domain.auth.credentials import Token
 from croncord.service.auth.users import sha256
 from croncord.web.api.openapi import describe
 from croncord.web.api.table import ENDPOINTS
-from croncord.web.parts import PUBLIC_PATHS, SECRET_PREFIXES
+from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 
 DOCUMENT = describe(ENDPOINTS)
 ROLES = {"viewer": 0, "operator": 1, "admin": 2}

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from croncord.protocol.ports import LogChunk
-from croncord.web.pages.lines import HELD_CHUNKS_MAX, LINE_BYTES_MAX, Line, OutputLines
+from croncord.web.pages.runs.log_lines import HELD_CHUNKS_MAX, LINE_BYTES_MAX, Line, OutputLines
 
 HEADER = 8
 

@@ -4,7 +4,7 @@ from page_forms import FORMS
 from page_states import NO_PAGES, STATES
 from page_visitor import pages_of, route_name
 
-from croncord.web.parts import is_api
+from croncord.web.app_keys import is_api
 
 
 async def test_the_tables_have_every_page_and_every_form(office):

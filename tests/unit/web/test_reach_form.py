@@ -6,7 +6,7 @@ import pytest
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.fields import write_fields
 from croncord.errors import Invalid
-from croncord.web.pages.reach_form import grants_from, grants_text, grants_words
+from croncord.web.pages.auth.permissions_form import grants_from, grants_text, grants_words
 
 LINES = [
     ("viewer: *", Grant(), "viewer of all jobs"),

@@ -12,7 +12,7 @@ from sample_services import PASSWORD
 from web_clients import door_to
 
 from croncord.state.notify_commands import SetPublicUrl
-from croncord.web.visit import told_by_proxies
+from croncord.web.request_origin import told_by_proxies
 
 PROXIES = [ipaddress.ip_network(text) for text in ("127.0.0.1", "10.0.0.0/8", "2001:db8::/32")]
 JOBS = "/api/v1/jobs"

@@ -22,12 +22,13 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
 from croncord.service.schemas import spec_json
 from croncord.web import auth
-from croncord.web.diff import Comparison, compare
+from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
-from croncord.web.pages import parameter_rows
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.job_form import (
+from croncord.web.pages.jobs import parameter_rows
+from croncord.web.pages.jobs.diff import Comparison, compare
+from croncord.web.pages.jobs.form import (
     Typed,
     errors_by_field,
     fields_from,
@@ -37,8 +38,7 @@ from croncord.web.pages.job_form import (
     typed_from_job,
     typed_from_post,
 )
-from croncord.web.pages.run_with import needs_values
-from croncord.web.parts import is_refresh
+from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.query import job_path, spread
 
 PRESETS = (

@@ -13,9 +13,9 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.runs.input_files import Files
 from croncord.web import auth
 from croncord.web.forms import files_of, form_of
+from croncord.web.pages.auth.resubmit import LACKS, SECRET
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.resubmit import LACKS, SECRET
-from croncord.web.pages.run_link import link_errors, read_values
+from croncord.web.pages.runs.start_link import link_errors, read_values
 from croncord.web.query import job_path
 
 _VARIABLE: Final = "environment."

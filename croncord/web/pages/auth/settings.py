@@ -17,12 +17,8 @@ from croncord.service.auth.throttle import Throttled
 from croncord.text.parsing import words_in
 from croncord.web import auth
 from croncord.web.forms import form_of
+from croncord.web.pages.auth.permissions_form import grants_text, grants_words, reach_from
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.reach_form import (
-    grants_text,
-    grants_words,
-    reach_from,
-)
 
 SHOWN_MAX: Final = 1000
 _LASTS: Final = (

@@ -16,7 +16,7 @@ from yarl import URL
 
 from croncord.domain.public_url import DEFAULT_PORTS, PublicAddress, public_address
 from croncord.net.addresses import Network
-from croncord.web.parts import SERVICES, SITE
+from croncord.web.app_keys import SERVICES, SITE
 
 _WHOLE_SITE: Final = re.compile(r"; Path=/(?=;|$)")
 

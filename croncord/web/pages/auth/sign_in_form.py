@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from croncord.errors import CronCordError
+from croncord.web.pages.auth.resubmit import Carried
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.resubmit import Carried
 from croncord.web.query import local_path
 
 

@@ -12,9 +12,9 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.service.schemas import Json
 from croncord.web import auth, charts
-from croncord.web.durations import usual
 from croncord.web.pages.frame import Choices, Frame
-from croncord.web.pages.history import history
+from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.query import (
     JOB_FILTERS,

@@ -22,7 +22,7 @@ from croncord.web.api.answers import (
     UserPage,
 )
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
-from croncord.web.visit import site_of
+from croncord.web.request_origin import site_of
 
 TOKENS = "/api/v1/tokens"
 USERS = "/api/v1/users"

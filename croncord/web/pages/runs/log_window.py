@@ -6,8 +6,8 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from croncord.errors import NotFound, StoreError, Unreachable
-from croncord.web.output import Output
-from croncord.web.pages.lines import Line, OutputLines, html_of
+from croncord.web.log_reader import Output
+from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
 
 WINDOW_LINES: Final = 2000
 HITS_MAX: Final = 10_000

@@ -12,9 +12,9 @@ from croncord.errors import (
 )
 from croncord.web import auth
 from croncord.web.forms import form_of
+from croncord.web.pages.auth.resubmit import carried_in
+from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import Frame, see_other, signed_in
-from croncord.web.pages.resubmit import carried_in
-from croncord.web.pages.sign_in import show_sign_in
 from croncord.web.query import local_path
 
 

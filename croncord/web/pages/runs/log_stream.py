@@ -11,9 +11,9 @@ from aiohttp import web
 from croncord.protocol.ports import LogChunk
 from croncord.web import auth
 from croncord.web.format import look
-from croncord.web.output import Output
+from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.lines import Line, OutputLines, html_of
+from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
 from croncord.web.stream import Event, send_events
 
 EVENT_LINES: Final = 500

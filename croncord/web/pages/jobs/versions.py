@@ -4,9 +4,9 @@ from aiohttp import web
 
 from croncord.errors import NotFound
 from croncord.web import auth
-from croncord.web.diff import compare
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.jobs.diff import compare
 from croncord.web.query import job_path
 
 

@@ -13,8 +13,8 @@ from croncord.service.runs.service import Skipped
 from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.moment import moment
 from croncord.web.pages.paging import SIZE, shown
+from croncord.web.pages.url_times import moment
 from croncord.web.query import RUN_FILTERS
 
 _WORDS: dict[str, dict[str, str]] = {

@@ -8,14 +8,14 @@ from aiohttp import web
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.web import auth
-from croncord.web.durations import usual
+from croncord.web.app_keys import is_refresh
 from croncord.web.format import duration, instant, person, seconds_between, sentence
 from croncord.web.forms import form_of
-from croncord.web.output import Output
+from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.log_window import read_window, wanted_lines
-from croncord.web.pages.output import wanted_attempt
-from croncord.web.parts import is_refresh
+from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.runs.log_stream import wanted_attempt
+from croncord.web.pages.runs.log_window import read_window, wanted_lines
 from croncord.web.query import address, job_path
 
 _SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})

@@ -13,9 +13,9 @@ from aiohttp import web
 
 from croncord.errors import Malformed, TooLarge
 from croncord.web.api.body import BODY_SECONDS
+from croncord.web.app_keys import is_refresh
 from croncord.web.auth import CSRF_FIELD
 from croncord.web.forms import form_of
-from croncord.web.parts import is_refresh
 from croncord.web.query import local_path
 
 CHARACTERS_MAX: Final = 1_500_000

@@ -8,11 +8,11 @@ from aiohttp import web
 
 from croncord.domain.jobs.field_table import with_usual
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
-from croncord.web.durations import durations
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.history import history
-from croncord.web.pages.run_with import needs_values
+from croncord.web.pages.jobs.durations import durations
+from croncord.web.pages.jobs.history import history
+from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.query import address, job_path, local_path
 
 _STRIP, _PLACES_MIN = 90, 60

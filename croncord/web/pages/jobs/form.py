@@ -15,7 +15,7 @@ from croncord.domain.jobs.validation import READ_ONLY, tidy_script
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text
 from croncord.text.parsing import bare, pair_in, pairs_in, pairs_text, quoted, seconds_in, words_in
-from croncord.web.pages import parameter_rows
+from croncord.web.pages.jobs import parameter_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
 SPANS = fields_of_kind(Kind.SPAN)

@@ -1,0 +1,1 @@
+"""Pages for sign-in, users, API tokens and sessions."""
