@@ -5,10 +5,10 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 
-from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.cli.output import note
 from croncord.cli.parser import Handler
+from croncord.client.http import Client
 
 Call = Callable[[Client, argparse.Namespace], Awaitable[int | None]]
 """A command that needs the cluster; returns the exit status, None for 0."""

@@ -2,7 +2,7 @@
 
 import sys
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.output import note, paint
 from croncord.errors import CronCordError, Invalid
 

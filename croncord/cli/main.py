@@ -32,8 +32,12 @@ Nouns = Mapping[str, Noun]
 DESCRIPTION = "A distributed, highly available cron scheduler. No database or broker needed."
 
 NOUNS: Nouns = {
-    "job": Noun("croncord.cli.job", "create, edit and run jobs: schedules, retries, timeouts"),
-    "run": Noun("croncord.cli.run", "inspect and control runs: logs, artifacts, workflows (DAGs)"),
+    "job": Noun(
+        "croncord.cli.jobs.commands", "create, edit and run jobs: schedules, retries, timeouts"
+    ),
+    "run": Noun(
+        "croncord.cli.runs.commands", "inspect and control runs: logs, artifacts, workflows (DAGs)"
+    ),
     "calendar": Noun(
         "croncord.features.calendars.cli",
         "manage calendars that allow or block runs, such as holidays",
@@ -41,25 +45,28 @@ NOUNS: Nouns = {
     "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
     "crontab": Noun("croncord.features.imports.crontab.cli", "migrate jobs from crontabs"),
     "import": Noun("croncord.features.imports.cli", "migrate jobs from Cronicle or Dkron"),
-    "node": Noun("croncord.cli.node", "list, drain and remove nodes"),
+    "node": Noun("croncord.cli.cluster.nodes", "list, drain and remove nodes"),
     "cluster": Noun(
-        "croncord.cli.cluster", "manage the cluster: health, failover, join tokens, backup, TLS"
+        "croncord.cli.cluster.commands",
+        "manage the cluster: health, failover, join tokens, backup, TLS",
     ),
-    "user": Noun("croncord.cli.user", "manage users and their roles (RBAC)"),
+    "user": Noun("croncord.cli.auth.users", "manage users and their roles (RBAC)"),
     "secret": Noun("croncord.features.secrets.cli", "manage encrypted secrets for jobs"),
     "notification": Noun(
         "croncord.features.notifications.cli", "manage alerts and notification channels"
     ),
-    "token": Noun("croncord.cli.token", "manage API tokens"),
+    "token": Noun("croncord.cli.auth.tokens", "manage API tokens"),
     "webhook": Noun(
         "croncord.features.webhooks.cli",
         "manage webhooks that start jobs, and ping URLs for heartbeats",
         old_name="address",
     ),
     "audit": Noun("croncord.features.audit.cli", "show, export or verify the audit log"),
-    "doctor": Noun("croncord.cli.doctor", "troubleshoot: run health checks and suggest fixes"),
+    "doctor": Noun(
+        "croncord.cli.doctor.command", "troubleshoot: run health checks and suggest fixes"
+    ),
     "setup-link": Noun(
-        "croncord.cli.setup_link", "print a one-time link to set up an admin in the web UI"
+        "croncord.cli.auth.setup_link", "print a one-time link to set up an admin in the web UI"
     ),
 }
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from croncord.cli.client import Client
 from croncord.cli.output import note
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.health import HealthCheck
 
 

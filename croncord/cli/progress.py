@@ -6,7 +6,7 @@ import time
 from types import TracebackType
 from typing import Final, Self
 
-from croncord.cli import words
+from croncord.cli import format as words
 
 _EVERY_SECONDS: Final = 0.1
 _BAR: Final = 24

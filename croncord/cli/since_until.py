@@ -3,9 +3,9 @@
 import argparse
 from datetime import datetime
 
-from croncord.cli.client import Client
 from croncord.cli.parser import SingleValue, moment
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import NotFound
 from croncord.schedule import instant_in

@@ -9,7 +9,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from croncord.cli.parser import Verbs
-from croncord.cli.wire import path_of
+from croncord.client.wire import path_of
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.host_setup import (
     CERTIFICATE_FILES,

@@ -10,9 +10,9 @@ from typing import Any, Final, Literal
 
 import tomlkit
 
-from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
 from croncord.cli.output import note, say, say_json
+from croncord.client.http import Client
 from croncord.clock import SystemClock
 from croncord.config.file import read_config_file
 from croncord.config.settings import Settings, default_data_dir, load_settings

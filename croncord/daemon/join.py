@@ -14,7 +14,7 @@ from typing import Any, Final, get_args
 
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns
-from croncord.cli.wire import path_of
+from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.cluster_entry import ask_to_join, store_answer

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli import cluster
+from croncord.cli.cluster import commands as cluster
 from croncord.cli.output import say
 from croncord.cli.parser import Nouns
 from croncord.config.node_identity import KnownPlace

@@ -16,10 +16,10 @@ from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 
+from croncord.cli.format import plural, printable
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
-from croncord.cli.words import plural, printable
 from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.daemon.auto_tls import store_ca

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from croncord.cli.jobfile import read_jobs
+from croncord.cli.jobs.files import read_jobs
 from croncord.config.settings import Settings
 from croncord.domain.model import JobSpec
 from croncord.net.proxies import PROXY_VARIABLES

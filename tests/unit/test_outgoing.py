@@ -15,8 +15,8 @@ from aiohttp.test_utils import TestServer
 from certificates import STRANGER, expired, plain_authority, write_files
 from notice_servers import http_sink
 
-from croncord.cli.client import Client
 from croncord.cli.connection import find_connection
+from croncord.client.http import Client
 from croncord.errors import Unreachable
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.webhook import DeliveryError
@@ -97,7 +97,7 @@ async def test_an_https_proxy_is_named_in_its_certificate_error(tmp_path, monkey
 
 
 async def test_a_proxy_that_never_responds_is_named(monkeypatch):
-    monkeypatch.setattr("croncord.cli.client.TUNNEL_SECONDS", 0.05)
+    monkeypatch.setattr("croncord.client.http.TUNNEL_SECONDS", 0.05)
     connections, url = [], "https://hooks.example.test"
     proxy = await asyncio.start_server(lambda _, it: connections.append(it), "127.0.0.1", 0)
     monkeypatch.setenv("https_proxy", f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}")

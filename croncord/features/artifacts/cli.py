@@ -7,12 +7,12 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say, say_json, say_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.protocol.artifacts import make_executable, place_below
 from croncord.text.os_errors import os_error_text

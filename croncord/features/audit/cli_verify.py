@@ -8,12 +8,12 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.json_format import parse_entry
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport, parse_anchor

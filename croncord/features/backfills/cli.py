@@ -4,12 +4,12 @@ import argparse
 import uuid
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import FieldError, Invalid
 from croncord.schedule import instant_in

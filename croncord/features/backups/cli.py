@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import note, say, say_facts, say_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict

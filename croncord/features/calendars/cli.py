@@ -3,12 +3,12 @@
 import argparse
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_facts, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars.ical_files import BYTES_MAX, calendar_text
 from croncord.features.secrets.cli import read_value

@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
-from croncord.cli.imports import CHANGED, Step, save_each
-from croncord.cli.job_checks import note_refusals
+from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
+from croncord.cli.jobs.checks import note_refusals
 from croncord.cli.output import note, paint, say, say_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Origin

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from croncord.cli import words
-from croncord.cli.client import Client
+from croncord.cli import format as words
 from croncord.cli.output import note, paint, say
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError

@@ -4,13 +4,13 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any, get_args
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid

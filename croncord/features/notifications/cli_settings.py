@@ -3,13 +3,13 @@
 import argparse
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, say_json, say_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.features.secrets.cli import read_value

@@ -3,13 +3,13 @@
 import argparse
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 
 _SHOWN = 100
 _PAGE = 1000

@@ -6,12 +6,12 @@ import sys
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 

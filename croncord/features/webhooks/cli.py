@@ -4,12 +4,12 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say, say_json, say_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.errors import NotFound
 
 _TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab webhook"}

@@ -3,14 +3,14 @@
 import argparse
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
 from croncord.cli.output import Column, note, say, say_json, say_table, state_colour
 from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
-from croncord.cli.run_start import start
-from croncord.cli.wait_for_workflow import wait_for_workflow
-from croncord.cli.wire import path_of
+from croncord.cli.runs.start import start
+from croncord.cli.runs.wait_for_workflow import wait_for_workflow
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 
 
 def add_verbs_flow(verbs: Verbs[Any]) -> None:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.cli import words
+from croncord.cli import format as words
 
 NOW = datetime(2026, 11, 24, 10, 0, tzinfo=UTC)
 

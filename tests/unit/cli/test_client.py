@@ -14,9 +14,9 @@ from waiting import HANG_SECONDS, eventually
 from yarl import URL
 
 from croncord import errors
-from croncord.cli.client import Client
 from croncord.cli.connection import Connection, find_connection
-from croncord.cli.wire import path_of, target
+from croncord.client.http import Client
+from croncord.client.wire import path_of, target
 from croncord.web.listen import listen
 
 
@@ -72,7 +72,7 @@ def dead_url():
 
 @pytest.fixture(autouse=True)
 def short_pause(monkeypatch):
-    monkeypatch.setattr("croncord.cli.client._PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("croncord.client.http._PAUSE_SECONDS", 0.01)
 
 
 def client_of(*urls, token=TOKEN, patience_seconds=HANG_SECONDS):

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from many_nodes import crowd_of_nodes
 
-from croncord.cli.cluster import level_words, quorum_words
+from croncord.cli.cluster.commands import level_words, quorum_words
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.health import judge
 from croncord.service import Caller

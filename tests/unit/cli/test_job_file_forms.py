@@ -3,7 +3,7 @@
 import pytest
 from jsonschema import Draft202012Validator
 
-from croncord.cli.jobfile import read_jobs
+from croncord.cli.jobs.files import read_jobs
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.schema import job_schema
 from croncord.domain.jobs.validation import read_job

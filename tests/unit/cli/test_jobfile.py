@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from croncord.cli.jobfile import names_left_out, read_jobs, write_jobs
+from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import ConfigError, Invalid
 from croncord.jobfiles.formats import parse

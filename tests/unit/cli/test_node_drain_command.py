@@ -80,8 +80,8 @@ def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
         if text.startswith("Waiting"):
             racks.do(office.finish(run, node="web-a1"))
 
-    monkeypatch.setattr("croncord.cli.node_drain.note", finish_once_waited_for)
-    monkeypatch.setattr("croncord.cli.node_drain._PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("croncord.cli.cluster.node_drain.note", finish_once_waited_for)
+    monkeypatch.setattr("croncord.cli.cluster.node_drain._PAUSE_SECONDS", 0.01)
     status, _, err = croncord("node", "drain", "--label", "rack=a", "--wait")
     assert status == 0
     assert err == "Waiting for 1 run on web-a1.\nDrain complete: no active runs remain.\n"

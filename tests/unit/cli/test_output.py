@@ -5,10 +5,11 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.cli import output, words
+from croncord.cli import format as words
+from croncord.cli import output
 from croncord.cli.output import Column, say_table
 from croncord.cli.progress import Steps
-from croncord.cli.sse import Event, read_events
+from croncord.client.sse import Event, read_events
 
 COLUMNS = [
     Column("NAME", lambda r: r["name"]),

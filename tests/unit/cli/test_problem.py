@@ -2,7 +2,7 @@ import msgspec
 import pytest
 
 from croncord import errors
-from croncord.cli.problem import error_of
+from croncord.client.problem import error_of
 
 
 def body(status, title, detail="why", **more):

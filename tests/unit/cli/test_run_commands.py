@@ -11,9 +11,9 @@ from sample_services import STDERR
 from waiting import HANG_SECONDS, eventually
 
 from croncord.__main__ import main
-from croncord.cli import run_output
-from croncord.cli.run_log import last_lines
-from croncord.cli.run_output import Piece
+from croncord.cli.runs import log_stream
+from croncord.cli.runs.log_stream import Piece
+from croncord.cli.runs.logs import last_lines
 from croncord.errors import NoLeader
 
 
@@ -200,14 +200,14 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"before\n"))
 
-    failures, spend = [], run_output._Patience.spend
+    failures, spend = [], log_stream._Patience.spend
 
     def count_failure(patience, failure):
         failures.append(failure)
         spend(patience, failure)
 
-    monkeypatch.setattr(run_output._Patience, "spend", count_failure)
-    monkeypatch.setattr(run_output, "_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(log_stream._Patience, "spend", count_failure)
+    monkeypatch.setattr(log_stream, "_PAUSE_SECONDS", 0.01)
 
     async def restart():
         await until_printed(b"before\n")

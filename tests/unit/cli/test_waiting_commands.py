@@ -5,7 +5,7 @@ import json
 import pytest
 from waiting import HANG_SECONDS, eventually
 
-from croncord.cli.wait_for_workflow import _outcome_of_older_server
+from croncord.cli.runs.wait_for_workflow import _outcome_of_older_server
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.runs import workflows
 from croncord.state.commands import ConcludeRuns, Conclusion
@@ -13,7 +13,7 @@ from croncord.state.commands import ConcludeRuns, Conclusion
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
-    monkeypatch.setattr("croncord.cli.wait_for_run._FIRST_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("croncord.cli.runs.wait._FIRST_PAUSE_SECONDS", 0.01)
 
 
 async def play(office, *failing, skipping=""):

@@ -17,7 +17,7 @@ from sample_workers import (
     send_secret,
 )
 
-from croncord.cli import node_trust
+from croncord.cli.cluster import node_trust
 from croncord.features.secrets.key_rotation import reseal
 from croncord.node.vault import SecretVault
 from croncord.service.state_client import StateClient

@@ -16,7 +16,7 @@ from sample_workers import join, send_secret
 from system_service import SERVICE_USER, install_service, needs_root, owners
 
 from croncord.__main__ import main
-from croncord.cli import cluster
+from croncord.cli.cluster import commands as cluster
 from croncord.cli.parser import Parser
 from croncord.daemon import stopped_node
 from croncord.daemon.data_dir import DataDir

@@ -5,7 +5,7 @@ import argparse
 import pytest
 from msgspec import inspect
 
-from croncord.cli.job_fields import add_field_options
+from croncord.cli.jobs.options import add_field_options
 from croncord.domain.jobs.field_table import FIELDS, Kind, unusual
 from croncord.domain.model import JobSpec
 from croncord.service.schemas import spec_json

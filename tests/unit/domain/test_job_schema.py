@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from croncord.__main__ import main
-from croncord.cli.jobfile import read_jobs, write_jobs
+from croncord.cli.jobs.files import read_jobs, write_jobs
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import CronCordError, Invalid

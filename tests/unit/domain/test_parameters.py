@@ -4,7 +4,7 @@ from datetime import date
 
 import pytest
 
-from croncord.cli.job_fields import parameter
+from croncord.cli.jobs.options import parameter
 from croncord.domain.jobs.parameters import read_value
 from croncord.domain.jobs.schema import job_schema
 from croncord.domain.jobs.validation import read_job

@@ -8,7 +8,7 @@ from page_states import PAGES
 from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
-from croncord.cli.run import say_runs, summary
+from croncord.cli.runs.commands import say_runs, summary
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Kill, LogInfo, Run, run_id
 

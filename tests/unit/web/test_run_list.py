@@ -9,7 +9,7 @@ import pytest
 from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
-from croncord.cli.run import find_runs, say_runs
+from croncord.cli.runs.commands import find_runs, say_runs
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 

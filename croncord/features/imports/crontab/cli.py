@@ -6,15 +6,15 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from croncord.cli import words
+from croncord.cli import format as words
 from croncord.cli.calling import connected
-from croncord.cli.client import Client
-from croncord.cli.imports import Step, save_each
-from croncord.cli.job_apply import say_change
-from croncord.cli.job_checks import note_refusals
+from croncord.cli.jobs.apply import say_change
+from croncord.cli.jobs.batch_save import Step, save_each
+from croncord.cli.jobs.checks import note_refusals
 from croncord.cli.output import ask, can_ask, note, say, say_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
-from croncord.cli.wire import path_of
+from croncord.client.http import Client
+from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError

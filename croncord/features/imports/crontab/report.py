@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from croncord.cli import words
-from croncord.cli.imports import CHANGED
+from croncord.cli import format as words
+from croncord.cli.jobs.batch_save import CHANGED
 from croncord.cli.output import paint, say
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import Crontab

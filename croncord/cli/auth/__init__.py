@@ -1,0 +1,1 @@
+"""`croncord user`, `croncord token` and `croncord setup-link`."""

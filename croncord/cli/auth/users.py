@@ -1,0 +1,181 @@
+"""`croncord user`: people who sign in with a password."""
+
+import argparse
+import getpass
+import sys
+from datetime import UTC, datetime
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.auth.offboarding import remove_creator
+from croncord.cli.auth.permissions import (
+    add_reach_options,
+    job_role,
+    reach_fields,
+    reach_words,
+    run_limits,
+)
+from croncord.cli.calling import connected
+from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.parser import Nouns, add_noun, add_verb
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.errors import FieldError, Invalid
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `user` and its verbs."""
+    verbs = add_noun(nouns, "user", "manage users, passwords and role-based access control (RBAC)")
+    add = add_verb(
+        verbs,
+        "add",
+        connected(add_user),
+        "add a user; prompts for the password, or reads it from standard input",
+        example="croncord user add ada --role operator\npass show ada | croncord user add ada",
+    )
+    add.add_argument("name", metavar="NAME", help="username")
+    add_reach_options(add, otherwise="viewer")
+    add_verb(verbs, "list", connected(list_users), "list users", example="croncord user list")
+    edit = add_verb(
+        verbs,
+        "edit",
+        connected(edit_user),
+        "change a user's role, grants or password",
+        example="croncord user edit ada --tag team-a --tag team-b\ncroncord user edit ada --password",
+    )
+    edit.add_argument("name", metavar="NAME", help="username")
+    add_reach_options(edit, otherwise="unchanged")
+    edit.add_argument(
+        "--password",
+        action="store_true",
+        help="prompt for a new password, or read it from standard input; signs the user out everywhere",
+    )
+    own = add_verb(
+        verbs,
+        "password",
+        connected(change_password),
+        "change your own password; prompts for the current one and signs you out everywhere",
+        example="croncord user password ada",
+        prints_data=False,
+    )
+    own.add_argument("name", metavar="NAME", help="your username")
+    sign_out = add_verb(
+        verbs,
+        "sign-out",
+        connected(sign_out_user),
+        "sign a user out of all browser sessions",
+        example="croncord user sign-out ada",
+        prints_data=False,
+    )
+    sign_out.add_argument("name", metavar="NAME", help="username")
+    add_verb(
+        verbs,
+        "sign-out-all",
+        connected(sign_out_all),
+        "sign out all users, including single sign-on (SSO) sessions, and revoke all sign-in links",
+        example="croncord user sign-out-all",
+        prints_data=False,
+    )
+    remove = add_verb(
+        verbs,
+        "remove",
+        connected(remove_user),
+        "remove a user",
+        example="croncord user remove ada",
+        prints_data=False,
+    )
+    remove.add_argument("name", metavar="NAME", help="username")
+
+
+async def add_user(client: Client, args: argparse.Namespace) -> None:
+    """Add a person."""
+    body = {"name": args.name, "password": read_password(), **reach_fields(args)}
+    user = await client.post(path_of("users"), body)
+    if args.json:
+        say_json(user)
+    else:
+        say(f"Added {words.cell(user['name'])}, role {reach_words(user)}.")
+
+
+async def edit_user(client: Client, args: argparse.Namespace) -> None:
+    """Change a person."""
+    body = reach_fields(args)
+    known = [user for user in await client.items(path_of("users")) if user["name"] == args.name]
+    if args.tags and known:
+        body = reach_fields(args, job_role(known[0]))
+        grant = body["grants"][0]
+        if grant["role"] == "operator":  # what is not said stays
+            body["grants"] = [run_limits(known[0]) | grant]
+    if args.role and not args.tags:
+        body["grants"] = []
+    if args.password:
+        body["password"] = read_password()
+    if not body:
+        raise Invalid([FieldError("", "nothing to change: specify --role, --tag or --password")])
+    user = await client.patch(path_of("users", args.name), body)
+    if args.json:
+        say_json(user)
+    else:
+        say(f"Updated {words.cell(user['name'])}, role {reach_words(user)}.")
+
+
+async def change_password(client: Client, args: argparse.Namespace) -> None:
+    """Replace a password by who knows it; read from two lines where nobody is at a terminal."""
+    if sys.stdin.isatty():
+        current = getpass.getpass("Current password: ")
+    else:
+        current = sys.stdin.readline().rstrip("\r\n")
+    body = {"current_password": current, "password": read_password()}
+    await client.put(path_of("users", args.name, "password"), body)
+    say(f"Changed the password of {words.cell(args.name)} and signed the user out everywhere.")
+
+
+async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
+    """End all sessions of a person."""
+    await client.post(path_of("users", args.name, "sign-out"))
+    say(f"{words.cell(args.name)} is signed out everywhere.")
+
+
+async def sign_out_all(client: Client, _args: argparse.Namespace) -> None:
+    """End all sessions there are."""
+    await client.delete(path_of("sessions"))
+    say("All users are signed out everywhere.")
+
+
+def read_password() -> str:
+    """Ask twice on a terminal, else take the first line of standard input.
+
+    Raises Invalid when the two differ or there is nothing.
+    """
+    if sys.stdin.isatty():
+        password = getpass.getpass("Password: ")
+        if password != getpass.getpass("Confirm password: "):
+            raise Invalid([FieldError("password", "the passwords do not match")])
+    else:
+        password = sys.stdin.readline().rstrip("\r\n")
+    if not password:
+        raise Invalid([FieldError("password", "is empty")])
+    return password
+
+
+async def list_users(client: Client, args: argparse.Namespace) -> None:
+    """Print the people who may sign in."""
+    users = await client.items(path_of("users"))
+    if args.json:
+        say_json({"items": users, "next_cursor": None, "total": len(users)})
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("NAME", lambda u: words.cell(u["name"])),
+        Column("ROLE", lambda u: words.cell(reach_words(u))),
+        Column("CREATED", lambda u: words.relative(u["created_at"], now)),
+    ]
+    say_table(
+        columns, users, "There are no users yet. Run `croncord setup-link` to set up an admin."
+    )
+
+
+async def remove_user(client: Client, args: argparse.Namespace) -> None:
+    """Remove a person."""
+    await remove_creator(client, path_of("users", args.name), f"user:{args.name}")
+    say(f"Removed {words.cell(args.name)}.")

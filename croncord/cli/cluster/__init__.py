@@ -1,0 +1,1 @@
+"""`croncord cluster` and `croncord node`."""

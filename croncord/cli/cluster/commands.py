@@ -1,0 +1,227 @@
+"""`croncord cluster`: the cluster as a whole."""
+
+import argparse
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.cluster.health import health_of, say_checks, say_sentence
+from croncord.cli.cluster.init_tls import add_init_tls
+from croncord.cli.cluster.join_tokens import add_join_tokens
+from croncord.cli.cluster.node_trust import add_require_node_keys
+from croncord.cli.cluster.nodes import say_nodes
+from croncord.cli.output import Column, note, say, say_facts, say_json, say_table
+from croncord.cli.parser import (
+    Nouns,
+    Verbs,
+    add_noun,
+    add_verb,
+    whole_number,
+)
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.health import counted, has_leader, named, voters_in
+from croncord.errors import FieldError, Invalid, NoLeader
+from croncord.features.backups.cli import add_backup
+
+_NODES_MAX = 30
+
+
+def add_label_limit(verbs: Verbs[Any]) -> None:
+    """Add `label-limit`."""
+    verb = add_verb(
+        verbs,
+        "label-limit",
+        connected(label_limit),
+        "list, set or remove a limit on the total concurrent runs of the nodes with a given label",
+        example=(
+            "croncord cluster label-limit\n"
+            "croncord cluster label-limit gpu=a100 4\n"
+            "croncord cluster label-limit gpu=a100 --remove"
+        ),
+    )
+    verb.add_argument("label", nargs="?", metavar="KEY=VALUE", help="node label")
+    verb.add_argument(
+        "limit", nargs="?", type=whole_number, metavar="N", help="maximum number of concurrent runs"
+    )
+    verb.add_argument("--remove", action="store_true", help="remove the label's limit")
+
+
+async def label_limit(client: Client, args: argparse.Namespace) -> None:
+    """Change a limit if one was named, then print them all."""
+    path = path_of("cluster", "label-limits")
+    answer = await client.get(path)
+    if args.label is not None:
+        limits = dict(answer["limits"])
+        if args.remove and args.limit is None:
+            if limits.pop(args.label, None) is None:
+                raise Invalid([FieldError("label", f"{args.label!r} has no limit")])
+        elif args.limit is not None and not args.remove:
+            limits[args.label] = args.limit
+        else:
+            raise Invalid([FieldError("limit", "specify either a number or --remove")])
+        answer = await client.put(path, {"limits": limits})
+    elif args.remove:
+        raise Invalid([FieldError("label", "is required with --remove")])
+    if args.json:
+        say_json(answer)
+        return
+    columns = [
+        Column("LABEL", lambda item: words.cell(item["label"])),
+        Column("MAX CONCURRENT RUNS", lambda item: str(item["limit"]), align="right"),
+    ]
+    rows = [{"label": label, "limit": n} for label, n in sorted(answer["limits"].items())]
+    say_table(columns, rows, "No label has a limit.")
+
+
+_CHANGES = {
+    "pause": (
+        "pause the cluster: no runs start until you resume it",
+        "Cluster paused. No runs start until you resume it.",
+    ),
+    "resume": ("resume a paused cluster", "Cluster resumed. Runs start again when they are due."),
+    "hold-level": (
+        "keep a new release's features disabled (hold the cluster feature level), so that you can roll back the upgrade",
+        "Feature level held. The new release's features stay disabled, and every node can be rolled back.",
+    ),
+    "release-level": (
+        "undo hold-level: enable the new release's features once all nodes are upgraded; after that, you cannot roll back",
+        "Hold released. The new features are enabled as soon as all nodes run the new release.",
+    ),
+    "transfer-leader": (
+        "transfer leadership to another node (manual failover)",
+        "Transferring leadership to another node.",
+    ),
+}
+
+
+def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
+    """Add `cluster` and its verbs; returns where further ones go."""
+    verbs = add_noun(
+        nouns,
+        "cluster",
+        "manage the cluster: health, high availability, join tokens, backups, upgrades and TLS",
+    )
+    add_verb(
+        verbs,
+        "status",
+        connected(show_status),
+        "show cluster health and quorum; exits with 1 if runs are overdue or logs are missing, "
+        "or with 3 if there is no leader",
+        example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
+    )
+    for name, (about, _) in _CHANGES.items():
+        add_verb(verbs, name, connected(change_cluster), about, example=f"croncord cluster {name}")
+    add_backup(verbs)
+    add_join_tokens(verbs)
+    add_require_node_keys(verbs)
+    add_label_limit(verbs)
+    add_init_tls(verbs)
+    return verbs
+
+
+async def show_status(client: Client, args: argparse.Namespace) -> int:
+    """Print one sentence, then the figures and the machines."""
+    cluster = await client.get(path_of("cluster"))
+    health = health_of(cluster)
+    if args.json:
+        say_json(cluster)
+    else:
+        say_sentence(health)
+        say_checks(health.troubles, advise=False)
+        say(quorum_words(cluster))
+        say_facts(
+            [
+                ("leader", words.cell(cluster.get("leader"))),
+                ("term", words.cell(cluster.get("term"))),
+                ("commit index", words.cell(cluster.get("commit_index"))),
+                ("quorum", words.cell(cluster.get("quorum"))),
+                ("version", words.printable(counted(cluster["nodes"], "version"))),
+                ("feature level", level_words(cluster.get("level"))),
+            ]
+        )
+        say_catch_up(cluster.get("catch_up", []))
+        say()
+        _say_some_nodes(cluster)
+    if not has_leader(cluster):
+        return NoLeader.exit_code
+    return 1 if health.is_losing_work else 0
+
+
+def _say_some_nodes(cluster: Mapping[str, Any]) -> None:
+    """Print the machines; of very many, those that vote or are not up."""
+    nodes = cluster["nodes"]
+    if len(nodes) > _NODES_MAX:
+        voters = {node["name"] for node in voters_in(cluster)}
+        nodes = [node for node in nodes if node["name"] in voters or node["state"] != "up"]
+    say_nodes(nodes[:_NODES_MAX])
+    if more := len(cluster["nodes"]) - len(nodes[:_NODES_MAX]):
+        note(f"{words.plural(more, 'more node')} not shown. See `croncord node list`.")
+
+
+def say_catch_up(jobs: list[dict[str, Any]]) -> None:
+    """Say which missed ticks are about to be launched, if any."""
+    if not jobs:
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("CATCHING UP", lambda j: words.cell(j["job"])),
+        Column("MISSED SINCE", lambda j: words.relative(j["oldest"], now)),
+        Column("MISSED RUNS", lambda j: str(j["undecided"]), align="right"),
+        Column("TO START", lambda j: str(j["launches"]), align="right"),
+        Column("QUEUED", lambda j: str(j["waiting"]), align="right"),
+    ]
+    say()
+    say_table(columns, jobs, "")
+
+
+def level_words(level: Mapping[str, Any] | None) -> str:
+    """Say which level the cluster has agreed on, and what keeps it from the newest."""
+    if level is None:
+        return words.cell(None)
+    if level["agreed"] == level["newest"]:
+        return str(level["agreed"])
+    below = [
+        f"{words.cell(node['name'])} ({words.cell(node['version'])})"
+        for node in level["nodes_below"]
+    ]
+    reasons = [f"{named(below)} must be upgraded"] if below else []
+    if level["held_by"]:
+        reasons.append(
+            f"held by {words.cell(level['held_by'])} (to release: croncord cluster release-level)"
+        )
+    return f"{level['agreed']} of {level['newest']}: {'; '.join(reasons) or 'will rise shortly'}"
+
+
+def quorum_words(cluster: Mapping[str, Any]) -> str:
+    """Say in words who votes, what a majority is, and how many may fail."""
+    voters, majority = cluster["voters"], cluster["majority"]
+    if voters == 1:
+        return "The cluster has 1 voter. If it fails, no runs start."
+    votes = f"The cluster has {voters} voters and needs {majority} for a quorum"
+    spare = cluster["survives"]
+    if not spare:
+        return f"{votes}, so both must be up. Add a third voter to tolerate 1 failure."
+    may = f"it tolerates {words.plural(spare, 'failure')}"
+    even = "" if voters % 2 else f", the same as with {voters - 1} voters"
+    observers = sum(node["role"] == "observer" for node in cluster["nodes"])
+    others = f" It also has {words.plural(observers, 'non-voting observer')}." if observers else ""
+    return f"{votes}, so {may}{even}.{others}"
+
+
+async def change_cluster(client: Client, args: argparse.Namespace) -> None:
+    """Pause or resume the cluster, or let another node lead."""
+    answer = await client.post(
+        path_of("cluster", args.verb), repeatable=args.verb != "transfer-leader"
+    )
+    if args.json:
+        say_json(answer)
+    elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
+        say(
+            "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
+            "To roll back the last upgrade, restore a backup."
+        )
+    else:
+        say(_CHANGES[args.verb][1])

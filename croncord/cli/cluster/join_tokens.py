@@ -1,0 +1,212 @@
+"""`croncord cluster join-token`, `join-tokens` and `revoke-join-token`."""
+
+import argparse
+from datetime import UTC, datetime
+from typing import Any, Final, get_args
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.model import NodeRole
+from croncord.errors import Conflict, FieldError, Invalid
+from croncord.text.parsing import pairs_in, words_in
+
+_EPHEMERAL_SECONDS: Final = 300
+
+
+def _not_empty(text: str) -> str:
+    """Refuse an empty value, such as an unset shell variable, which would drop a restriction."""
+    if not words_in(text):
+        raise ValueError("must not be empty")
+    return text
+
+
+tags = option_type(lambda text: entries(_not_empty(text)))
+"""One or more tags with commas between them, for `action="extend"`."""
+
+
+def add_join_tokens(verbs: Verbs[Any]) -> None:
+    """Add the verbs that manage join tokens."""
+    _add_create(verbs)
+    add_verb(
+        verbs,
+        "join-tokens",
+        connected(list_join_tokens),
+        "list the join tokens that have not expired",
+        example="croncord cluster join-tokens",
+    )
+    revoke = add_verb(
+        verbs,
+        "revoke-join-token",
+        connected(revoke_join_token),
+        "revoke a join token; the nodes that it admitted stay in the cluster",
+        example="croncord cluster revoke-join-token 3f9a1c07b2e4",
+    )
+    revoke.add_argument("id", metavar="ID", help="token ID, from `croncord cluster join-tokens`")
+
+
+def _add_create(verbs: Verbs[Any]) -> None:
+    verb = add_verb(
+        verbs,
+        "join-token",
+        connected(create_join_token),
+        "create a join token and print the command that adds a new node to the cluster; the token is shown only once",
+        example="croncord cluster join-token\n"
+        "croncord cluster join-token --expires 1d --uses 5 --role observer\n"
+        "croncord cluster join-token --format join | ssh root@n2 sh\n"
+        "croncord cluster join-token --name 'web*' --label team=a --only-for team-a\n"
+        "croncord cluster join-token --reusable --ephemeral --expires 90d",
+    )
+    verb.add_argument(
+        "--expires",
+        type=duration,
+        metavar="DURATION",
+        help="how long the token is valid: at most 7d, or 366d with --reusable; default: 1h",
+    )
+    verb.add_argument(
+        "--uses",
+        type=at_least_one,
+        metavar="N",
+        help="how many nodes can join with the token; default: 1",
+    )
+    verb.add_argument(
+        "--role",
+        choices=get_args(NodeRole),
+        help="role of the new node; with auto, the node becomes a voter (counts toward the quorum) if the cluster has fewer than five voters; "
+        "default: the role that the node requests",
+    )
+    verb.add_argument(
+        "--name",
+        metavar="PATTERN",
+        help="admit only this node name, or names that match a pattern with one *; "
+        "to replace an existing node, give its exact name",
+    )
+    verb.add_argument(
+        "--only-for",
+        type=tags,
+        action="extend",
+        metavar="TAG",
+        help="reserve the new nodes for jobs with this tag (repeatable)",
+    )
+    output = verb.add_mutually_exclusive_group()
+    output.add_argument(
+        "--format",
+        choices=["join", "serve"],
+        help="command to print: `croncord join` sets up a systemd service, and `croncord serve` runs in the "
+        "foreground; default: join if the cluster has automatic TLS, otherwise serve",
+    )
+    output.add_argument(
+        "--settings",
+        action="store_true",
+        help="print configuration file settings instead of a command, for example for a machine image",
+    )
+    workers = verb.add_argument_group("options that imply --role worker")
+    workers.add_argument(
+        "--label",
+        type=option_type(lambda text: pairs_in(_not_empty(text))),
+        action="append",
+        metavar="KEY=VALUE",
+        help="assign this label to the new workers (repeatable); default: the labels that a worker reports when it joins",
+    )
+    workers.add_argument(
+        "--reusable",
+        action="store_true",
+        help="admit any number of workers, for example from a machine image",
+    )
+    workers.add_argument(
+        "--ephemeral",
+        type=duration,
+        nargs="?",
+        const=_EPHEMERAL_SECONDS,
+        metavar="DURATION",
+        help="remove each worker when it shuts down, or after it has been down for this long; default: 5m",
+    )
+
+
+async def create_join_token(client: Client, args: argparse.Namespace) -> None:
+    """Print the command or the settings for the new node, alone on standard output."""
+    if args.ephemeral == 0:
+        raise Invalid([FieldError("ephemeral", "must be at least 1 second")])
+    body = {
+        "role": args.role,
+        "uses": args.uses,
+        "expires_seconds": args.expires,
+        "name": args.name,
+        "labels": args.label and {key: it[key] for it in args.label for key in it},
+        "only_for": args.only_for,
+        "reusable": args.reusable or None,
+        "ephemeral_seconds": args.ephemeral,
+    }
+    wanted = {key: value for key, value in body.items() if value is not None}
+    token = await client.post(path_of("cluster", "join-token"), wanted)
+    if args.json:
+        say_json(token)
+        return
+    if (args.settings or args.format == "join") and not token["settings"]:
+        raise Conflict(
+            "no other host can join: this cluster's nodes listen on loopback only",
+            hint="Run `croncord cluster init` on the node, or restart the nodes with --http and --raft set to "
+            "addresses that other hosts can reach.",
+        )
+    say(_instructions(token, args))
+    nodes = "any number of workers" if args.reusable else words.plural(token["uses"], "node")
+    matching = f" named {words.cell(args.name)}" if args.name else ""
+    note(
+        f"Valid for {nodes}{matching} until {token['expires_at']}. The token will not be shown again."
+    )
+    if "id" in token:  # since 0.4
+        note(f"To revoke it: croncord cluster revoke-join-token {words.cell(token['id'])}")
+
+
+def _instructions(token: dict[str, Any], args: argparse.Namespace) -> str:
+    if args.settings:
+        return str(token["settings"])
+    if args.format == "join" and "join_command" not in token:
+        raise Conflict(
+            "this node runs a release before 0.4, which does not support `croncord join`",
+            hint="Upgrade the cluster, or use --settings.",
+        )
+    prints_join = args.format == "join" if args.format else token.get("pins_ca")
+    return str((prints_join and token["join_command"]) or token["command"])
+
+
+async def list_join_tokens(client: Client, args: argparse.Namespace) -> None:
+    """Print the join tokens that have not expired."""
+    tokens = (await client.get(path_of("cluster", "join-tokens")))["items"]
+    if args.json:
+        say_json(tokens)
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("ID", lambda it: words.cell(it["id"])),
+        Column("ROLE", lambda it: words.cell(it["role"])),
+        Column("NAME", lambda it: words.cell(it["name"])),
+        Column("LABELS", lambda it: words.cell(it["labels"])),
+        Column("ONLY FOR", lambda it: words.cell(it["only_for"])),
+        Column("EPHEMERAL", _ephemeral),
+        Column("USES LEFT", lambda it: "unlimited" if it["reusable"] else str(it["uses_left"])),
+        Column("LAST USED BY", lambda it: words.cell(it["used_by"][:-4:-1])),
+        Column("CREATED BY", lambda it: words.cell(it["created_by"])),
+        Column("EXPIRES", lambda it: words.relative(it["expires_at"], now)),
+    ]
+    say_table(columns, tokens, "There are no join tokens.")
+
+
+def _ephemeral(token: dict[str, Any]) -> str:
+    return words.span(token["ephemeral_seconds"]) if token["ephemeral_seconds"] else "-"
+
+
+async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
+    """Revoke a join token."""
+    # Of a whole token, only the ID is sent: URLs appear in logs.
+    token_id = args.id.removeprefix("join_").partition(".")[0]
+    await client.delete(path_of("cluster", "join-tokens", token_id))
+    if args.json:
+        say_json({"id": token_id, "state": "revoked"})
+    else:
+        say(
+            f"Revoked join token {words.cell(token_id)}. The nodes that it admitted stay in the cluster."
+        )

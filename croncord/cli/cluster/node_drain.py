@@ -1,0 +1,165 @@
+"""`croncord node drain` and `undrain`: one machine or all with a label, before and after work on them."""
+
+import argparse
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.output import note, say, say_json
+from croncord.cli.parser import Verbs, add_verb, option_type
+from croncord.cli.progress import Progress, Steps
+from croncord.cli.runs.wait import OUTAGE_SECONDS
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.health import named, voters_in
+from croncord.errors import FieldError, Invalid, NotFound
+from croncord.text.parsing import pairs_in, pairs_text
+
+_DOES: Final = {
+    "drain": "Draining {}: no new runs start there, and runs in progress continue.",
+    "undrain": "Undrained {}: new runs can start there again.",
+}
+_PAUSE_SECONDS: Final = 1.0
+
+
+def _label(text: str) -> str:
+    """Refuse what would mean other machines than somebody thinks, such as `rack=` of an empty variable."""
+    labels = pairs_in(text)
+    if not labels or not all(labels.values()):
+        raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
+    return pairs_text(labels)
+
+
+def add_drain(verbs: Verbs[Any]) -> None:
+    """Add `drain` and `undrain`."""
+    drain = add_verb(
+        verbs,
+        "drain",
+        connected(change_draining),
+        "stop starting new runs on a node, or on all nodes with a label",
+        example=(
+            "croncord node drain node-2\ncroncord node drain --label rack=a --wait && reboot-rack a"
+        ),
+    )
+    drain.add_argument(
+        "--wait", action="store_true", help="wait until the drained nodes have no active runs"
+    )
+    undrain = add_verb(
+        verbs,
+        "undrain",
+        connected(change_draining),
+        "let drained nodes accept new runs again",
+        example="croncord node undrain node-2\ncroncord node undrain --label rack=a",
+    )
+    for verb in (drain, undrain):
+        verb.add_argument("node", metavar="NAME", nargs="?", help="node name")
+        add_label_option(verb)
+
+
+def add_label_option(verb: argparse.ArgumentParser) -> None:
+    """Add `--label`."""
+    verb.add_argument(
+        "--label",
+        type=option_type(_label),
+        action="append",
+        metavar="KEY=VALUE",
+        help="select nodes with this label; repeatable, and all labels must match",
+    )
+
+
+def labels_asked_for(args: argparse.Namespace) -> str:
+    """Return what `--label` says, however often it was given; empty without it."""
+    return ", ".join(args.label or ())
+
+
+async def change_draining(client: Client, args: argparse.Namespace) -> None:
+    """Drain or undrain what was named, and wait if that is wanted."""
+    if (args.node is None) == (args.label is None):
+        raise Invalid([FieldError("node", "specify either a node name or --label")])
+    if args.label is not None:
+        await _change_labelled(client, args)
+        return
+    node = await client.post(path_of("nodes", args.node, args.verb), repeatable=True)
+    if not args.json:
+        say(_DOES[args.verb].format(words.cell(args.node)))
+    if args.verb == "drain" and args.wait:
+        await _wait_until_idle(client, {args.node})
+    if args.json:
+        say_json(node)
+
+
+async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
+    labels = labels_asked_for(args)
+    found = (await client.get(path_of("nodes"), {"label": labels}))["items"]
+    if not found:
+        raise NotFound(
+            f"no node has the label {labels}", hint="Run `croncord node list` to see the labels."
+        )
+    is_drain = args.verb == "drain"
+    others = [node for node in found if node["draining"] != is_drain]
+    with Steps("Draining" if is_drain else "Undraining", len(others)) as steps:
+        for node in others:
+            steps.step(node["name"])
+            await client.post(path_of("nodes", node["name"], args.verb), repeatable=True)
+    names = {node["name"] for node in found}
+    if not args.json:
+        machines = words.plural(len(found), "node")
+        say(_DOES[args.verb].format(f"{machines} with {words.printable(labels)}"))
+    if is_drain:
+        before = [node for node in found if node["draining"]]
+        if before:
+            note(
+                f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
+            )
+        await _warn_of_lost_majority(client, names)
+        if args.wait:
+            await _wait_until_idle(client, names)
+    elif down := [node for node in found if node["state"] == "down"]:
+        note(f"Still down: {_named(down)}.")
+    if args.json:
+        nodes = (await client.get(path_of("nodes")))["items"]
+        say_json([node for node in nodes if node["name"] in names])
+
+
+async def _warn_of_lost_majority(client: Client, names: set[str]) -> None:
+    """Say so if the cluster would stand still while all of these machines are off."""
+    voters = voters_in({"nodes": (await client.get(path_of("nodes")))["items"]})
+    here = sum(node["name"] in names for node in voters)
+    left = sum(node["name"] not in names and node["state"] != "down" for node in voters)
+    if here and left <= len(voters) // 2:
+        note(
+            f"These nodes include {here} of {words.plural(len(voters), 'voter')}. "
+            "If they are all down at once, the cluster loses its quorum and no runs start on any node."
+        )
+
+
+async def _wait_until_idle(client: Client, names: set[str]) -> None:
+    """Return when the machines have nothing in hand, twice: what was just decided may still arrive."""
+    idle_looks, told = 0, False
+    with Progress("Waiting") as progress:
+        while True:
+            nodes = (await client.get(path_of("nodes"), outlast_seconds=OUTAGE_SECONDS))["items"]
+            busy = [node for node in nodes if node["name"] in names and _in_hand(node)]
+            idle_looks = 0 if busy else idle_looks + 1
+            if idle_looks == 2:
+                break
+            if busy:
+                runs = words.plural(sum(map(_in_hand, busy)), "run")
+                text = f"for {runs} on {_named(busy)}"
+                if not told:
+                    note(f"Waiting {text}.")
+                    told = True
+                progress.tell(1 - len(busy) / len(names), text)
+            await asyncio.sleep(_PAUSE_SECONDS)
+    note("Drain complete: no active runs remain.")
+
+
+def _in_hand(node: dict[str, Any]) -> int:
+    """Return how many runs it has; release 0.1.0, which may answer meanwhile, tells less."""
+    return int(node.get("open_runs", node["running_runs"]))
+
+
+def _named(nodes: Sequence[dict[str, Any]]) -> str:
+    return named([words.cell(node["name"]) for node in nodes])

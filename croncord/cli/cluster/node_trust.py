@@ -1,0 +1,147 @@
+"""`croncord node accept`, `node reserve`, `node secrets` and `cluster require-node-keys`."""
+
+import argparse
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.cluster.join_tokens import tags
+from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.parser import Verbs, add_verb
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.errors import Conflict
+
+
+def add_node_trust(verbs: Verbs[Any]) -> None:
+    """Add `accept`, `reserve` and `secrets` to the verbs of `node`."""
+    accept = add_verb(
+        verbs,
+        "accept",
+        connected(accept_labels),
+        "accept the changed labels of a worker; asks for confirmation on a terminal",
+        example="croncord node accept web-1",
+    )
+    reserve = add_verb(
+        verbs,
+        "reserve",
+        connected(reserve_node),
+        "reserve a node for jobs with certain tags",
+        example="croncord node reserve web-1 --for team-a\ncroncord node reserve web-1 --clear",
+    )
+    secrets = add_verb(
+        verbs,
+        "secrets",
+        connected(show_secrets),
+        "list the secrets that a node has received, also after its removal",
+        example="croncord node secrets web-1",
+    )
+    for verb in (accept, reserve, secrets):
+        verb.add_argument("node", metavar="NAME", help="node name")
+    change = reserve.add_mutually_exclusive_group(required=True)
+    change.add_argument(
+        "--for",
+        dest="only_for",
+        type=tags,
+        action="extend",
+        metavar="TAG",
+        help="run only jobs that have one of these tags (repeatable); replaces the previous reservation",
+    )
+    change.add_argument("--clear", action="store_true", help="end the reservation")
+
+
+def add_require_node_keys(verbs: Verbs[Any]) -> None:
+    """Add `require-node-keys` to the verbs of `cluster`."""
+    verb = add_verb(
+        verbs,
+        "require-node-keys",
+        connected(require_node_keys),
+        "refuse workers that join or connect with the cluster secret instead of a join token or their own key",
+        example="croncord cluster require-node-keys",
+    )
+    verb.add_argument(
+        "--off", action="store_true", help="accept the cluster secret from workers again"
+    )
+
+
+async def accept_labels(client: Client, args: argparse.Namespace) -> int:
+    """Show the current and the requested labels, and accept exactly those that were shown."""
+    node = await client.get(path_of("nodes", args.node))
+    name, requested = words.cell(node["name"]), node.get("requested_labels")
+    if requested is None:
+        raise Conflict(
+            f"{name} has not requested other labels",
+            hint="Change the labels in the worker's settings and restart it, then try again.",
+        )
+    show = note if args.json else say
+    show(f"Current labels:   {words.cell(node['labels'] or 'none')}")
+    show(f"Requested labels: {words.cell(requested or 'none')}")
+    if can_ask() and not ask(f"Let {name} receive the jobs and secrets for these labels?"):
+        note("Nothing was changed.")
+        return 1
+    node = await client.post(path_of("nodes", args.node, "accept"), {"labels": requested})
+    if args.json:
+        say_json(node)
+    else:
+        say(f"Accepted the requested labels of {name}.")
+    return 0
+
+
+async def reserve_node(client: Client, args: argparse.Namespace) -> None:
+    """Set or end a node's reservation."""
+    body = {"only_for": args.only_for or []}
+    node = await client.put(path_of("nodes", args.node, "reservation"), body)
+    name = words.cell(node["name"])
+    if args.json:
+        say_json(node)
+    elif node["only_for"]:
+        say(f"{name} is reserved for jobs tagged {words.cell(' or '.join(node['only_for']))}.")
+    else:
+        say(f"{name} is not reserved.")
+
+
+async def show_secrets(client: Client, args: argparse.Namespace) -> None:
+    """Print the secrets that a current or removed node has received."""
+    report = await client.get(path_of("nodes", args.node, "secrets"))
+    if args.json:
+        say_json(report)
+        return
+    if report["removed_at"]:
+        removed = words.absolute(report["removed_at"], datetime.now(UTC))
+        say(f"{words.cell(report['name'])} was removed at {removed}.")
+    say_secrets(report)
+
+
+def say_secrets(report: Mapping[str, Any]) -> None:
+    """Print what a node has received, and the next steps."""
+    name = words.cell(report["name"])
+    if report["cluster_secret"] == "current":  # noqa: S105  # says which one, not its value
+        say(f"{name} has had the cluster secret, which gives access to all secrets.")
+    elif report["secrets"]:
+        say(f"{name} has received these secrets:")
+    else:
+        say(f"No secrets are recorded for {name}.")
+    for secret in report["secrets"]:
+        say(f"  {words.cell(secret)}")
+    if report["next_steps"]:
+        say("If the machine may be compromised:")
+    for number, step in enumerate(report["next_steps"], 1):
+        say(f"  {number}. {words.cell(step)}")
+
+
+async def require_node_keys(client: Client, args: argparse.Namespace) -> None:
+    """Change whether workers may use the cluster secret."""
+    policy = await client.put(path_of("cluster", "node-keys"), {"required": not args.off})
+    if args.json:
+        say_json(policy)
+    elif not policy["required"]:
+        say("Workers can join and connect with the cluster secret again.")
+    else:
+        say("Workers now need a join token to join, and their own key to connect.")
+        if policy["secret_exposed"]:
+            note(
+                "Workers have known the cluster secret, which still admits members. "
+                "Rotate it on the members; see docs/security.md."
+            )

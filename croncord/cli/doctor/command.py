@@ -1,0 +1,147 @@
+"""`croncord doctor`: looks at everything that usually goes wrong and says what to do."""
+
+import argparse
+import asyncio
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from yarl import URL
+
+from croncord.cli.cluster.health import health_of, say_checks
+from croncord.cli.connection import (
+    Connection,
+    find_connection,
+    is_this_machine,
+    local_data_dir,
+)
+from croncord.cli.doctor.grants import grant_checks
+from croncord.cli.doctor.workers import worker_checks
+from croncord.cli.notify_warning import failures_check, list_of_channels
+from croncord.cli.output import say, say_json
+from croncord.cli.own_service import own_service
+from croncord.cli.parser import Nouns, add_verb
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.config.last_failure import last_failure
+from croncord.domain.health import HealthCheck
+from croncord.errors import CronCordError
+from croncord.net.proxies import Proxy, bypass_hint
+from croncord.text.os_errors import os_error_text
+
+_CONNECT_SECONDS: Final = 3
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `doctor`, a command without a verb."""
+    add_verb(
+        nouns,
+        "doctor",
+        _examine,
+        "check ports, quorum, clocks, versions, disks, overdue runs, missing logs and worker keys; "
+        "exits with 1 if a check fails",
+        example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
+    )
+
+
+def _examine(args: argparse.Namespace) -> int:
+    connection = find_connection(args.url, args.token, os.environ, args.ca)
+    checks = asyncio.run(_checks(connection, local_data_dir(os.environ)))
+    if args.json:
+        say_json(checks)
+    else:
+        _say(checks)
+    return 1 if any(check.verdict == "bad" for check in checks) else 0
+
+
+async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
+    found = [await _door(url, connection.proxy_for(url)) for url in connection.urls]
+    closed = [url for url, it in zip(connection.urls, found, strict=True) if it.verdict != "ok"]
+    if any(map(is_this_machine, closed)):
+        found = _with_own_node(found, data_dir) or [*found, *_without_word(data_dir)]
+    if len(closed) == len(connection.urls):
+        return found
+    async with Client(connection) as client:
+        try:
+            cluster = await client.get(path_of("cluster"))
+            return [
+                *found,
+                *health_of(cluster).checks,
+                *await _alerts(client),
+                *await grant_checks(client),
+                *await worker_checks(client, cluster),
+            ]
+        except CronCordError as error:
+            found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
+    if closed or not any(map(is_this_machine, connection.urls)):
+        return found
+    # Another program may have the node's port.
+    return _with_own_node(found, data_dir) or found
+
+
+async def _alerts(client: Client) -> list[HealthCheck]:
+    """Check that failures are reported, if the token may list channels."""
+    try:
+        check = failures_check(await list_of_channels(client, stale=True))
+    except CronCordError:
+        return []
+    return [check] if check else []
+
+
+async def _door(url: URL, proxy: Proxy | None) -> HealthCheck:
+    """Try the port itself, or its proxy's, to distinguish a closed port from a refused token."""
+    target, shown = (proxy.url, f"{proxy} for {url}") if proxy else (url, str(url))
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            _, writer = await asyncio.open_connection(target.host, target.port)
+    except TimeoutError:
+        message = f"{shown} did not respond within {_CONNECT_SECONDS} s"
+        advice = "Check that the host is up and that no firewall blocks the port."
+    except OSError as error:
+        message = f"{shown}: {os_error_text(error)}"
+        advice = "Start the node on that host, or specify another node with --url."
+    else:
+        writer.close()
+        return HealthCheck("port", "ok", f"{shown} is open")
+    if proxy:
+        advice = f"Check {proxy.variable} or, {bypass_hint(url)}."
+    return HealthCheck("port", "bad", message, advice)
+
+
+def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthCheck]:
+    """Return what was found with why the node of this machine ended; nothing where that is unknown.
+
+    It is the cause, so what else could be tried is beside the point.
+    """
+    causes = []
+    if failure := last_failure(data_dir):
+        at = f"{failure.at:%Y-%m-%d %H:%M:%S}"
+        told = f"the local node ({data_dir}) exited at {at} UTC: {failure.message}"
+        causes.append(HealthCheck("own node", "bad", told, failure.hint))
+    service = own_service()
+    if service and not (failure and failure.message in service.message):
+        causes.append(service)
+    if not causes:
+        return []
+    return [*(msgspec.structs.replace(check, advice="") for check in found), *causes]
+
+
+def _without_word(data_dir: Path) -> Iterator[HealthCheck]:
+    """Say where to look when there is a node here that does not run and has not left word why."""
+    try:
+        if not (data_dir / "raft").exists():
+            return
+        told = f"the local node ({data_dir}) is not running and did not record an error"
+    except OSError as error:
+        told = f"{data_dir}: {os_error_text(error)}"
+    advice = "Check `systemctl status croncord` and `journalctl -u croncord -n 20`."
+    yield HealthCheck("own node", "warning", told, advice)
+
+
+def _say(checks: Sequence[HealthCheck]) -> None:
+    say_checks(checks, advise=True)
+    worst = [f for f in checks if f.verdict != "ok"]
+    say()
+    say(f"{len(worst)} of {len(checks)} checks need attention." if worst else "All checks passed.")

@@ -1,0 +1,69 @@
+"""The `doctor` check for grants that do not keep teams apart on the nodes."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.auth.credentials import ANY_USER
+from croncord.domain.health import HealthCheck
+from croncord.errors import CronCordError
+
+Row = Mapping[str, Any]
+
+
+async def grant_checks(client: Client) -> list[HealthCheck]:
+    """Check the Unix users that operator grants allow, if the token may list users and tokens."""
+    try:
+        holders = {
+            f"{kind}:{it['name']}": it["grants"]
+            for kind in ("user", "token")
+            for it in await client.items(path_of(f"{kind}s"))
+        }
+        nodes = (await client.get(path_of("nodes")))["items"]
+    except CronCordError:
+        return []
+    return list(_checks(holders, nodes))
+
+
+def _checks(holders: Mapping[str, Sequence[Row]], nodes: Sequence[Row]) -> Iterator[HealthCheck]:
+    grants = [
+        (holder, grant)
+        for holder, own in holders.items()
+        for grant in own
+        if grant["role"] == "operator" and any(map(grant.get, ("tags", "run_as", "run_on")))
+    ]
+    privileged = [
+        f"{holder} (as {', '.join(users)})"
+        for holder, grant in grants
+        if (users := _privileged_users(grant, nodes))
+    ]
+    unnamed = list(dict.fromkeys(holder for holder, grant in grants if not grant.get("run_as")))
+    advice = (
+        "To keep teams apart, run the daemon as root and give each grant its team's own Unix user: "
+        "--run-as USER"
+    )
+    if privileged:
+        message = (
+            "these grants allow jobs that run as root or as the daemon's user, and so can read "
+            f"the node's credentials: {', '.join(privileged)}"
+        )
+        yield HealthCheck("grants", "warning", message, advice)
+    if unnamed:
+        message = (
+            "these grants name no Unix user, so their jobs need a `user` and can use another "
+            f"team's: {', '.join(unnamed)}"
+        )
+        yield HealthCheck("grants", "warning", message, advice)
+    if grants and not (privileged or unnamed):
+        yield HealthCheck("grants", "ok", "no restricted grant allows root or the daemon's user")
+
+
+def _privileged_users(grant: Row, nodes: Sequence[Row]) -> list[str]:
+    """Return the grant's users that are root, or the daemon's user on one of the grant's nodes."""
+    privileged = {ANY_USER, "root"}
+    for node in nodes:
+        labels = {f"{key}={value}" for key, value in node["labels"].items()}
+        if labels.issuperset(grant.get("run_on", ())):
+            privileged.add(node.get("daemon_user") or "root")
+    return [user for user in grant.get("run_as", ()) if user in privileged]

@@ -1,0 +1,292 @@
+"""`croncord job export`, `job apply` and `job schema`: jobs as files, and the cluster made to match them."""
+
+import argparse
+import difflib
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from croncord.cli import format as words
+from croncord.cli.auth.permissions import may_edit
+from croncord.cli.calling import connected
+from croncord.cli.jobs.batch_save import Saving
+from croncord.cli.jobs.checks import Verdict, check_changes, note_warnings
+from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
+from croncord.cli.output import ask, can_ask, note, paint, say, say_bytes, say_json
+from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.schema import file_schema, job_schema
+from croncord.errors import Forbidden, Invalid
+from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
+
+_MARKS = {
+    "create": ("+", "green"),
+    "update": ("~", "yellow"),
+    "delete": ("-", "red"),
+    "unchanged": ("=", "grey"),
+}
+_SCRIPT_LINES_MAX = 40
+_FILES_SHOWN = 8
+
+
+def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
+    """Add `export`, `apply` and `schema`."""
+    export = add_verb(
+        verbs,
+        "export",
+        connected(export_jobs),
+        "print job definitions as a job file for `job apply`",
+        example="croncord job export > jobs.toml\ncroncord job export backup report --json",
+    )
+    export.add_argument("jobs", nargs="*", metavar="NAME", help="job names; default: all")
+    apply = add_verb(
+        verbs,
+        "apply",
+        connected(apply_jobs),
+        "create or update jobs from TOML, JSON or YAML files (jobs as code); prints the diff first",
+        example="croncord job apply -f jobs.toml --dry-run\ncroncord job apply -f jobs/ --prune",
+    )
+    apply.add_argument(
+        "-f",
+        "--file",
+        required=True,
+        action=SingleValue,
+        type=existing_path,
+        metavar="FILE|DIR",
+        help="a job file, or a directory of .toml, .json and .yaml files",
+    )
+    apply.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="print the diff, errors and warnings without changing anything",
+    )
+    apply.add_argument(
+        "--prune", action="store_true", help="delete jobs that are not defined in the files"
+    )
+    apply.add_argument("--yes", action="store_true", help="do not ask before deleting")
+
+    schema = add_verb(
+        verbs,
+        "schema",
+        show_schema,
+        "print the JSON Schema of job files, for validation and completion in editors",
+        example="croncord job schema > jobs.schema.json\ncroncord job schema --one",
+        prints_data=False,
+    )
+    schema.add_argument(
+        "--one",
+        action="store_true",
+        help="print the schema of a single job, as the HTTP API accepts it",
+    )
+
+
+def show_schema(args: argparse.Namespace) -> int:
+    """Print the schema; asks no node."""
+    say_json(job_schema() if args.one else file_schema())
+    return 0
+
+
+async def export_jobs(client: Client, args: argparse.Namespace) -> None:
+    """Print definitions that `apply` reads back."""
+    jobs = await (_named_jobs(client, args.jobs) if args.jobs else _all_jobs(client))
+    say_bytes(write_jobs(jobs, as_json=args.json).encode())
+
+
+async def _named_jobs(client: Client, names: Sequence[str]) -> list[dict[str, Any]]:
+    return [await client.get(path_of("jobs", name)) for name in names]
+
+
+async def _all_jobs(client: Client) -> list[dict[str, Any]]:
+    try:
+        return await client.items(path_of("jobs"), {"scripts": "true"})
+    except Invalid:  # nodes of earlier releases do not list scripts
+        listed = await client.items(path_of("jobs"))
+        return await _named_jobs(client, [job["name"] for job in listed])
+
+
+async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
+    """Show what differs from the files and, unless told not to, change it."""
+    files = read_jobs(args.file)
+    if files.left_out:
+        note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
+    current = {job["name"]: job for job in await client.items(path_of("jobs"))}
+    changes = plan(files.jobs, current, prune=args.prune)
+    if any(c.kind == "delete" for c in changes):
+        me = await client.get(path_of("me"))
+        changes = list(_spared(changes, files.left_out, lambda name: may_edit(me, current[name])))
+    if not args.json:
+        for change in changes:
+            await say_change(client, change)
+        say(_count(changes))
+    ordered = in_saving_order(changes, current)
+    verdicts = await _verdicts(client, changes, ordered, current)
+    for change in changes:
+        note_warnings(verdicts[change.name].warnings, change.name)
+    refused = {name: verdict.error for name, verdict in verdicts.items() if verdict.error}
+    if refused or args.dry_run:
+        _note_rejected(refused)
+        if refused:
+            outcome = "would be" if args.dry_run else "was"
+            count = words.plural(len(refused), "rejected change")
+            note(f"Nothing {outcome} changed, because of {count}.")
+        if args.json:
+            say_json([_json(c, verdicts[c.name], done=False) for c in changes])
+        is_forbidden = any(it.status == Forbidden.status for it in verdicts.values())
+        return Forbidden.exit_code if is_forbidden else int(bool(refused))
+    if not (args.yes or _may_delete(sum(c.kind == "delete" for c in changes))):
+        note("Nothing was changed.")
+        return 1
+    return await _save(client, changes, ordered, verdicts, as_json=args.json)
+
+
+async def _verdicts(
+    client: Client,
+    changes: Sequence[JobChange],
+    ordered: Sequence[JobChange],
+    current: Mapping[str, dict[str, Any]],
+) -> dict[str, Verdict]:
+    """Return the error and the warnings of each change."""
+    checked = await check_changes(
+        client,
+        [change.spec for change in ordered if change.spec],
+        delete=[change.name for change in ordered if not change.spec],
+        unchanged=[change.name for change in changes if change.kind == "unchanged"],
+    )
+    verdicts = {change.name: checked.get(change.name, Verdict()) for change in changes}
+    for new, old in likely_renames(changes, current).items():
+        effect = (
+            f"deletes {old!r}, and the new job does not inherit its run history or webhooks"
+            if old in verdicts
+            else f"creates a second job, and {old!r} stays as it is, with its schedule"
+        )
+        warning = (
+            f"This looks like a rename of {old!r}, which runs the same script. Applying {effect}. "
+            f"To rename a job, run `{shlex.join(['croncord', 'job', 'edit', old, '--name', new])}` "
+            "before you apply the file."
+        )
+        verdicts[new] = verdicts[new]._replace(warnings=[*verdicts[new].warnings, warning])
+    return verdicts
+
+
+async def _save(
+    client: Client,
+    changes: Sequence[JobChange],
+    ordered: Sequence[JobChange],
+    verdicts: dict[str, Verdict],
+    *,
+    as_json: bool,
+) -> int:
+    """Make the checked changes; one can still fail if the cluster changes meanwhile."""
+    saving = Saving([(change.name, _step(client, change)) for change in ordered])
+    try:
+        await saving.run("applying")
+    finally:
+        refused = {name: error.message for name, error in saving.refused.items()}
+        _note_rejected(refused)
+        if as_json:
+            done = {*saving.done, *(c.name for c in changes if c.kind == "unchanged")}
+            verdicts |= {name: verdicts[name]._replace(error=it) for name, it in refused.items()}
+            say_json([_json(c, verdicts[c.name], done=c.name in done) for c in changes])
+    if refused:
+        note("Only the rejected changes were not applied.")
+    if ordered and not as_json:
+        say(f"Applied {len(saving.done)} of {words.plural(len(ordered), 'change')}.")
+    return 1 if refused else 0
+
+
+def _note_rejected(refused: Mapping[str, str]) -> None:
+    for name, message in refused.items():
+        note(f"{paint('rejected:', 'red')} {words.cell(name)}: {words.printable(message)}")
+
+
+def _names(files: Sequence[Path]) -> str:
+    shown = ", ".join(words.printable(file.name) for file in files[:_FILES_SHOWN])
+    more = len(files) - _FILES_SHOWN
+    return f"{shown} and {more} more" if more > 0 else shown
+
+
+def _spared(
+    changes: Sequence[JobChange], left_out: Sequence[Path], may_delete: Callable[[str], bool]
+) -> Iterator[JobChange]:
+    """Leave out the deletions of jobs that are somebody else's, or that a file describes which is not read."""
+    elsewhere = names_left_out(left_out)
+    for change in changes:
+        if change.kind != "delete":
+            yield change
+        elif file := elsewhere.get(change.name):
+            name = words.cell(change.name)
+            note(
+                f"Not deleting {name}: it is defined in {words.printable(str(file))}, a file that is not being applied."
+            )
+        elif may_delete(change.name):
+            yield change
+
+
+def _may_delete(jobs: int) -> bool:
+    """Ask a person; where there is none, the options were the answer."""
+    return not jobs or not can_ask() or ask(f"Delete {words.plural(jobs, 'job')}?")
+
+
+def _step(client: Client, change: JobChange) -> Any:
+    path = path_of("jobs", change.name)
+    if change.spec is None:
+        return lambda: client.delete(path, if_match=change.version)
+    fields = write_fields(change.spec)
+    return lambda: client.put(path, fields, if_match=change.version)
+
+
+def _count(changes: Sequence[JobChange]) -> str:
+    kinds = [change.kind for change in changes]
+    told = [f"{kinds.count(k)} to {k}" for k in ("create", "update", "delete") if k in kinds]
+    same = kinds.count("unchanged")
+    return ", ".join([*told, f"{same} unchanged"]) + "."
+
+
+async def say_change(client: Client, change: JobChange) -> None:
+    """Print what becomes of a job, field by field; nothing for one that stays."""
+    if change.kind == "unchanged":
+        return
+    mark, colour = _MARKS[change.kind]
+    say(paint(f"{mark} {change.kind} {words.cell(change.name)}", colour))
+    for d in change.differences:
+        if d.field == "script" and change.spec is not None:
+            job = await client.get(path_of("jobs", change.name))
+            _say_script_difference(job["script"], change.spec.script)
+        else:
+            say(f"    {d.field}: {_shown(d.before)} → {_shown(d.after)}")
+
+
+def _shown(value: Any) -> str:
+    return words.printable(msgspec.json.encode(value).decode())
+
+
+def _say_script_difference(before: str, after: str) -> None:
+    say("    script:")
+    lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))[
+        2:
+    ]
+    for line in lines[:_SCRIPT_LINES_MAX]:
+        colour = {"+": "green", "-": "red"}.get(line[:1], "")
+        say("      " + paint(words.printable(line), colour))
+    if len(lines) > _SCRIPT_LINES_MAX:
+        say(f"      … and {len(lines) - _SCRIPT_LINES_MAX} more lines")
+    if not lines:
+        say("      only line endings differ")
+
+
+def _json(change: JobChange, verdict: Verdict, *, done: bool) -> dict[str, Any]:
+    return {
+        "job": change.name,
+        "change": change.kind,
+        "differences": [
+            {"field": d.field, "before": d.before, "after": d.after} for d in change.differences
+        ],
+        "done": done,
+        "error": verdict.error or None,
+        "warnings": list(verdict.warnings),
+    }

@@ -1,0 +1,81 @@
+"""Saving many jobs, one after the other, with what is refused told of each."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from croncord.cli import format as words
+from croncord.cli.output import note
+from croncord.cli.progress import Steps
+from croncord.errors import (
+    Conflict,
+    CronCordError,
+    Forbidden,
+    Invalid,
+    Malformed,
+    NoLeader,
+    NotFound,
+    NotReady,
+    TooLarge,
+    Unauthenticated,
+)
+
+Step = tuple[str, Callable[[], Awaitable[object]]]
+"""The name of a job and what is to be done with it."""
+
+_ABOUT_ONE_JOB = (Invalid, Conflict, NotFound, TooLarge)
+_NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
+
+
+class Saving:
+    """Steps that are taken one after another, and what became of each."""
+
+    def __init__(self, steps: Sequence[Step]) -> None:
+        self._steps = steps
+        self.done: list[str] = []
+        self.refused: dict[str, CronCordError] = {}
+
+    async def run(self, doing: str) -> None:
+        """Take every step, also after a job was refused.
+
+        An error that every further job would meet too, such as no leader, is raised after a report
+        of what was and was not saved. So is an interruption.
+        """
+        try:
+            with Steps(doing, len(self._steps)) as progress:
+                for name, save in self._steps:
+                    progress.step(name)
+                    try:
+                        await save()
+                    except _ABOUT_ONE_JOB as error:
+                        self.refused[name] = error
+                    else:
+                        self.done.append(name)
+        except CronCordError as error:
+            self._report(is_unknown=not isinstance(error, _NOT_APPLIED))
+            raise
+        except BaseException:
+            self._report(is_unknown=True)
+            raise
+
+    def _report(self, *, is_unknown: bool) -> None:
+        rest = [name for name, _ in self._steps[len(self.done) + len(self.refused) :]]
+        unknown = rest[:1] if is_unknown else []
+        note(f"Stopped after {len(self.done)} of {words.plural(len(self._steps), 'change')}.")
+        for heading, names in (
+            ("Applied", self.done),
+            ("May or may not have been applied", unknown),
+            ("Not applied", [*self.refused, *rest[len(unknown) :]]),
+        ):
+            if names:
+                note(f"{heading}: {words.printable(', '.join(names))}")
+
+
+async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordError]:
+    """Take every step as `Saving.run` does; returns the errors of refused jobs by name."""
+    saving = Saving(steps)
+    await saving.run(doing)
+    return saving.refused
+
+
+CHANGED: Final = {"create": "created", "update": "updated", "unchanged": "unchanged"}
+"""What became of a job, by what importing it does."""

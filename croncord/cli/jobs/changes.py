@@ -1,0 +1,87 @@
+"""Options of `job edit` that add to and remove from lists, and the report of what an edit changed."""
+
+import argparse
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from croncord.cli import format as words
+from croncord.cli.jobs.options import set_field
+from croncord.cli.parser import entries
+from croncord.domain.jobs.field_table import FIELDS, JobField, Kind, value_of
+from croncord.errors import FieldError, Invalid
+
+Job = Mapping[str, Any]
+
+_LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind is Kind.LIST)
+
+
+def add_list_options(parser: argparse.ArgumentParser) -> None:
+    """Add `--add-tag`, `--remove-tag` and the same pair for each other list of names."""
+    group = parser.add_argument_group("options that change single entries of a list (repeatable)")
+    for field in _LISTS:
+        for verb, preposition in (("add", "to"), ("remove", "from")):
+            group.add_argument(
+                f"--{verb}-{field.option.removeprefix('--')}",
+                dest=f"{verb} {field.name}",
+                action="extend",
+                type=entries,
+                metavar="EVENT" if "|" in field.value else field.value,
+                help=f"{verb} an entry {preposition} `{field.name}`",
+            )
+
+
+def list_changes(args: argparse.Namespace) -> dict[JobField, tuple[list[str], list[str]]]:
+    """Return the entries to add to and remove from each list. Raises Invalid for contradictions."""
+    changes = {}
+    for field in _LISTS:
+        added, removed = (getattr(args, f"{verb} {field.name}") or [] for verb in ("add", "remove"))
+        if not (added or removed):
+            continue
+        if getattr(args, field.name) is not None:
+            message = "replaces the whole list, so it cannot be combined with adding or removing"
+            raise Invalid([FieldError(field.option, message)])
+        if both := [it for it in added if it in removed]:
+            raise Invalid([FieldError(field.name, f"{both[0]!r} is both added and removed")])
+        changes[field] = (added, removed)
+    return changes
+
+
+def apply_list_changes(
+    fields: dict[str, Any], job: Job, changes: Mapping[JobField, tuple[list[str], list[str]]]
+) -> list[str]:
+    """Put the job's changed lists into `fields`. Returns a note for each entry that was not there."""
+    notes = []
+    for field, (added, removed) in changes.items():
+        old = value_of(job, field.name)
+        notes += [f"{it!r} is not in `{field.name}`." for it in removed if it not in old]
+        set_field(
+            fields, field.name, [it for it in dict.fromkeys([*old, *added]) if it not in removed]
+        )
+    return notes
+
+
+def describe_changes(before: Job, after: Job) -> Iterator[str]:
+    """Yield one line for each field that differs."""
+    for field in FIELDS:
+        old, new = value_of(before, field.name), value_of(after, field.name)
+        if old != new:
+            yield f"{field.name}: {_change(field.name, old, new)}"
+
+
+def _change(name: str, old: Any, new: Any) -> str:
+    if name == "script":
+        return "replaced"
+    if name == "parameters":
+        old, new = ({it["name"]: it for it in value} for value in (old, new))
+    elif name == "after":
+        old, new = ([f"{it['job']}:{it['on']}" for it in value] for value in (old, new))
+    elif name == "schedule":
+        old, new = ([value] if isinstance(value, str) else value for value in (old, new))
+    if not isinstance(new, list | dict):
+        return " -> ".join("none" if it in (None, "") else words.cell(it) for it in (old, new))
+    groups = {
+        "added": [it for it in new if it not in old],
+        "removed": [it for it in old if it not in new],
+        "changed": [it for it in new if isinstance(new, dict) and new[it] != old.get(it, new[it])],
+    }
+    return "; ".join(f"{verb} {words.cell(it)}" for verb, it in groups.items() if it) or "reordered"

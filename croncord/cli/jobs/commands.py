@@ -1,0 +1,308 @@
+"""`croncord job`: what is to run when.
+
+Some verbs have modules of their own: `job_edit`, `job_run`, `job_apply`.
+"""
+
+import argparse
+from datetime import UTC, datetime
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.jobs import apply, edit, versions
+from croncord.cli.jobs import run as job_run
+from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.options import add_field_options, fields_of
+from croncord.cli.output import (
+    Column,
+    say,
+    say_bytes,
+    say_facts,
+    say_json,
+    say_table,
+    state_colour,
+)
+from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one
+from croncord.cli.runs.commands import add_run_filters, find_runs, say_runs
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.jobs.field_table import unusual
+from croncord.features.backfills import cli as job_backfill
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `job` and its verbs."""
+    verbs = add_noun(
+        nouns,
+        "job",
+        "create, edit and run jobs: schedules, retries, timeouts, concurrency and dependencies",
+    )
+    listing = add_verb(
+        verbs,
+        "list",
+        connected(list_jobs),
+        "list jobs",
+        example="croncord job list backup --tag prod\ncroncord job list --state failed --json",
+    )
+    listing.add_argument(
+        "q", nargs="*", metavar="WORD", help="search in name, description, owner, tags and script"
+    )
+    listing.add_argument(
+        "--tag", action="append", help="only jobs with this tag; repeat to require several tags"
+    )
+    listing.add_argument(
+        "--state",
+        action="append",
+        help="only jobs in this state: paused, running or waiting (which means queued or not run yet); "
+        "you can also pass a run state, such as failed, to list jobs whose last run has that state; "
+        "repeat to list several states",
+    )
+    listing.add_argument(
+        "--node",
+        action="append",
+        metavar="NAME",
+        help="only jobs that can run on this node; repeat to require several nodes",
+    )
+    listing.add_argument(
+        "--sort",
+        metavar="FIELD",
+        help="sort by name, next_run, last_run or updated_at; use --sort=-FIELD to reverse the order",
+    )
+    listing.add_argument(
+        "--limit", type=at_least_one, metavar="N", help="maximum number of jobs; default: all"
+    )
+    show = add_verb(
+        verbs,
+        "show",
+        connected(show_job),
+        "show the details of a job",
+        example="croncord job show backup",
+    )
+    show.add_argument("job", metavar="NAME", help="job name")
+    show.add_argument("--script", action="store_true", help="print only the script")
+    create = add_verb(
+        verbs,
+        "create",
+        connected(create_job),
+        "create a job",
+        example=(
+            "croncord job create backup --schedule '30 2 * * *' --tz Europe/Berlin "
+            "--script backup.sh\n"
+            "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -"
+        ),
+    )
+    create.add_argument("name", metavar="NAME", help="job name")
+    add_field_options(create, new=True)
+    edit.add_verb_edit(verbs)
+    delete = add_verb(
+        verbs,
+        "delete",
+        connected(delete_job),
+        "delete a job; its run history is retained",
+        example="croncord job delete backup --kill",
+        prints_data=False,
+    )
+    delete.add_argument("job", metavar="NAME", help="job name")
+    delete.add_argument("--kill", action="store_true", help="also kill the job's active runs")
+    for name, about in (
+        ("pause", "its scheduled runs are skipped until you resume it"),
+        ("resume", "it runs on its schedule again"),
+    ):
+        verb = add_verb(
+            verbs,
+            name,
+            connected(pause_or_resume),
+            f"{name} a job: {about}",
+            example=f"croncord job {name} backup",
+        )
+        verb.add_argument("job", metavar="NAME", help="job name")
+    job_run.add_verb_run(verbs)
+    job_run.add_verb_try(verbs)
+    job_run.add_verb_why(verbs)
+    job_backfill.add_verb_backfill(verbs)
+    versions.add_verbs_versions_and_restore(verbs)
+    history = add_verb(
+        verbs,
+        "history",
+        connected(show_history),
+        "list the runs of a job, newest first",
+        example="croncord job history backup --state failed",
+    )
+    history.add_argument("job", metavar="NAME", help="job name")
+    add_run_filters(history)
+    apply.add_verbs_export_and_apply(verbs)
+
+
+async def list_jobs(client: Client, args: argparse.Namespace) -> None:
+    """Print the jobs that match."""
+    query = {name: getattr(args, name) for name in ("tag", "state", "node", "sort")}
+    query["q"] = " ".join(args.q)
+    jobs = await client.items(path_of("jobs"), query, at_most=args.limit)
+    if args.json:
+        say_json(jobs)
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("NAME", lambda j: words.cell(j["name"])),
+        Column("SCHEDULE", _schedule),
+        Column("TIME ZONE", lambda j: words.cell(j["timezone"])),
+        Column("STATE", lambda j: words.cell(j["state"]), colour=state_colour),
+        Column("NEXT RUN", lambda j: words.relative(j.get("next_run"), now)),
+        Column("LAST RUN", lambda j: _last_run(j, now)),
+        Column("TAGS", lambda j: words.cell(j.get("tags"))),
+    ]
+    say_table(columns, jobs, "No jobs match." if any(query.values()) else "There are no jobs yet.")
+
+
+def _schedule(job: dict[str, Any]) -> str:
+    schedule = words.cell(job["schedule"])
+    if not job["target"].get("on_boot"):
+        return schedule
+    return "at boot" if schedule == "@manual" else f"{schedule}, at boot"
+
+
+def _last_run(job: dict[str, Any], now: datetime) -> str:
+    run = job.get("last_run")
+    if not run:
+        return "-"
+    when = words.relative(run.get("finished_at") or run["nominal_time"], now)
+    return f"{run.get('summary') or str(run['state']).replace('_', ' ')} {when}"
+
+
+async def show_job(client: Client, args: argparse.Namespace) -> None:
+    """Print one job."""
+    job = await client.get(path_of("jobs", args.job))
+    if args.script and not args.json:
+        say_bytes(job["script"].encode())
+        return
+    job = await with_warnings(client, job, job["id"])
+    if args.json:
+        say_json(job)
+    else:
+        say(_summary(job, datetime.now(UTC)))
+        say_facts(_facts(job, datetime.now(UTC)))
+        note_warnings(job.get("warnings", ()))
+
+
+def _summary(job: dict[str, Any], now: datetime) -> str:
+    name = words.cell(job["name"])
+    if job.get("paused"):
+        return f"{name} is paused."
+    if job.get("running"):
+        return f"{name} has {words.plural(job['running'], 'active run')}."
+    if job.get("next_run"):
+        return f"{name} runs next {words.relative(job['next_run'], now)}."
+    if job["target"].get("on_boot"):
+        return f"{name} runs when its host boots."
+    if job["after"]:
+        return f"{name} runs after {words.upstream(job)}."
+    return f"{name} has no upcoming scheduled run."
+
+
+_SHOWN = frozenset(
+    {"name", "description", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at"}
+    | {"target.nodes", "target.labels", "target.strategy", "target.every_node", "overlap"}
+    | {"misfire.policy", "misfire.window_seconds", "delivery", "timeout_seconds", "retries.count"}
+    | {"expect_within_seconds", "notify.on", "notify.channels", "notify.muted", "user"}
+    | {"working_directory", "environment", "parameters", "script", "paused", "after", "after_mode"}
+)
+"""Fields that `_facts` has a line for; of the others it tells what is not as usual."""
+
+
+def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
+    target, retries = job["target"], job["retries"]
+    script = job["script"].encode()
+    return [
+        ("id", job["id"]),
+        ("description", words.cell(job["description"])),
+        ("owner", words.cell(job["owner"])),
+        ("tags", words.cell(job["tags"])),
+        ("schedule", words.cell(job["schedule"])),
+        *((("runs after", words.upstream(job)),) if job["after"] else ()),
+        ("time zone", f"{job['timezone']}, DST policy: {job['dst']}"),
+        ("start at", words.absolute(job.get("start_at"), now)),
+        ("end at", words.absolute(job.get("end_at"), now)),
+        ("next run", words.absolute(job.get("next_run"), now)),
+        ("last run", _last_run(job, now)),
+        ("nodes", _where(target)),
+        ("concurrency policy", job["overlap"]),
+        (
+            "misfire policy",
+            f"{job['misfire']['policy']} within {words.span(job['misfire']['window_seconds'])}",
+        ),
+        ("delivery guarantee", job["delivery"]),
+        ("timeout", words.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
+        ("retries", words.cell(retries["count"] or None)),
+        ("missed-run alert", _expected(job)),
+        ("notifications", _told(job["notify"])),
+        ("user", words.cell(job["user"])),
+        ("working directory", words.cell(job["working_directory"])),
+        ("environment", words.cell(job["environment"])),
+        *((("parameters", _asked(asked)),) if (asked := job.get("parameters")) else ()),
+        ("script", f"{words.size(len(script))}; print it with `croncord job show NAME --script`"),
+        *((title.lower(), words.cell(value)) for title, value in unusual(job, but=_SHOWN)),
+        ("version", f"{job['version']}, by {words.cell(job['updated_by'])}"),
+        ("updated", words.absolute(job["updated_at"], now)),
+    ]
+
+
+def _expected(job: dict[str, Any]) -> str:
+    seconds = job["expect_within_seconds"]
+    return f"if no run succeeds for {words.span(seconds)}" if seconds else "-"
+
+
+def _told(notify: dict[str, Any]) -> str:
+    if notify["muted"]:
+        return "muted"
+    kinds = words.printable(", ".join(notify["on"])) or "default events"
+    channels = words.printable(", ".join(notify["channels"])) or "default channels"
+    return f"{kinds}; to {channels}"
+
+
+def _asked(parameters: list[dict[str, Any]]) -> str:
+    """Return the values that it asks for: `CUSTOMER (required), REGION=eu`."""
+    return words.cell(
+        ", ".join(
+            f"{it['name']}={it['default']}"
+            if it["default"]
+            else it["name"] + " (required)" * it["required"]
+            for it in parameters
+        )
+    )
+
+
+def _where(target: dict[str, Any]) -> str:
+    wanted = [words.cell(target[k]) for k in ("nodes", "labels") if target[k]]
+    among = " with ".join(wanted) or "any"
+    return (
+        f"every matching node: {among}"
+        if target["every_node"]
+        else f"{among}, {target['strategy']}"
+    )
+
+
+async def create_job(client: Client, args: argparse.Namespace) -> None:
+    """Create a job from the options."""
+    fields = {"name": args.name, **fields_of(args)}
+    job = await client.post(path_of("jobs"), fields)
+    await edit.say_saved(client, job, "Created", as_json=args.json)
+
+
+async def delete_job(client: Client, args: argparse.Namespace) -> None:
+    """Delete a job."""
+    await client.delete(path_of("jobs", args.job), {"kill": "true" if args.kill else None})
+    say(f"Deleted {words.cell(args.job)}.")
+
+
+async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
+    """Stop or continue a job's ticks."""
+    job = await client.post(path_of("jobs", args.job, args.verb), repeatable=True)
+    await edit.say_saved(client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
+
+
+async def show_history(client: Client, args: argparse.Namespace) -> None:
+    """Print the runs of a job; that of a deleted one by its id."""
+    runs = await find_runs(client, args)
+    if not runs:
+        await client.get(path_of("jobs", args.job))
+    say_runs(runs, as_json=args.json)

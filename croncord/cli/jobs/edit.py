@@ -1,0 +1,177 @@
+"""`croncord job edit`: change a job by options, or as a text in the person's editor."""
+
+import argparse
+import os
+import shlex
+import subprocess
+import tempfile
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from croncord.cli import errors
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.jobs.changes import (
+    add_list_options,
+    apply_list_changes,
+    describe_changes,
+    list_changes,
+)
+from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.options import add_field_options, fields_of
+from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.parser import Verbs, add_verb
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.validation import READ_ONLY, read_job
+from croncord.errors import ConfigError, CronCordError
+from croncord.jobfiles import toml_writer
+from croncord.jobfiles.formats import parse
+from croncord.text.files import read_text
+
+
+class Draft:
+    """A text that a person edits in a file until it is accepted."""
+
+    def __init__(self, text: str, *, suffix: str) -> None:
+        self._original = text
+        handle, name = tempfile.mkstemp(prefix="croncord-", suffix=suffix)
+        os.close(handle)
+        self.path = Path(name)
+        """Where the text is, for a person whose text was not accepted."""
+        self.path.write_text(text, "utf-8")
+
+    def edit(self) -> str | None:
+        """Open the editor; returns the text, or None when it is as it was, or empty.
+
+        Raises ConfigError when the editor cannot be started or reports a failure.
+        """
+        editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
+        try:
+            command = [*shlex.split(editor), str(self.path)]
+            # The person's own command, as every tool takes it: words, the first one a program.
+            status = subprocess.run(command, check=False).returncode  # noqa: S603
+        except (OSError, ValueError) as e:
+            raise ConfigError(
+                f"cannot start the editor {editor!r}: {e}",
+                hint="Set the EDITOR environment variable.",
+            ) from e
+        if status != 0:
+            raise ConfigError(
+                f"the editor {editor!r} failed with exit code {status}; nothing was changed"
+            )
+        text = read_text(self.path)
+        return text if text.strip() and text != self._original else None
+
+    def discard(self) -> None:
+        """Remove the file."""
+        self.path.unlink(missing_ok=True)
+
+
+_HEADER = """\
+# Save and close this file to update the job. To cancel, leave it unchanged or empty it.
+# Omitted fields are reset to their defaults.
+"""
+
+
+def add_verb_edit(verbs: Verbs[Any]) -> None:
+    """Add `edit`."""
+    edit = add_verb(
+        verbs,
+        "edit",
+        connected(edit_job),
+        "update the fields that you pass as options; without options, open the job in $EDITOR",
+        example=(
+            "croncord job edit backup\n"
+            "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh\n"
+            "croncord job edit backup --add-tag prod --remove-tag staging"
+        ),
+    )
+    edit.add_argument("job", metavar="NAME", help="job name")
+    edit.add_argument(
+        "--name",
+        dest="new_name",
+        metavar="NEW",
+        help="rename the job; it keeps its run history, webhooks and downstream jobs",
+    )
+    add_field_options(edit, new=False)
+    add_list_options(edit)
+
+
+async def edit_job(client: Client, args: argparse.Namespace) -> None:
+    """Change a job. Variables and labels given as options are added, lists are replaced."""
+    fields, changes = fields_of(args), list_changes(args)
+    if args.new_name is not None:
+        fields["name"] = args.new_name
+    job = await client.get(path_of("jobs", args.job))
+    for remark in apply_list_changes(fields, job, changes):
+        note(remark)
+    if fields:
+        # The new lists were computed from this version, so a concurrent edit must not be overwritten.
+        version = job["version"] if changes else None
+        changed = await client.patch(path_of("jobs", args.job), fields, if_match=version)
+    else:
+        changed = await _edit_by_hand(client, job)
+    if changed is None:
+        note("Nothing was changed.")
+        return
+    await say_saved(client, changed, "Updated", as_json=args.json)
+    if not args.json:
+        for line in list(describe_changes(job, changed)) or ["no field changed"]:
+            say(f"  {line}")
+
+
+async def say_saved(client: Client, job: dict[str, Any], done: str, *, as_json: bool) -> None:
+    """Print that a job was saved, when it runs next, and its warnings."""
+    job = await with_warnings(client, job, job["id"])
+    note_warnings(job.get("warnings", ()))
+    if as_json:
+        say_json(job)
+        return
+    due = job.get("next_run")
+    if due:
+        then = f"Next run: {words.absolute(due, datetime.now(UTC))}."
+    elif job.get("paused"):
+        then = f"No scheduled runs start until you run `croncord job resume {job['name']}`."
+    elif job["target"].get("on_boot"):
+        then = "It runs when its host boots."
+    elif job["after"]:
+        then = f"It runs after {words.upstream(job)}."
+    else:
+        then = "It has no upcoming scheduled run."
+    say(f"{done} {words.cell(job['name'])}. {then}")
+
+
+async def _edit_by_hand(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
+    """Let the person edit until it is accepted or they give up; None when nothing changed."""
+    said = {k: v for k, v in job.items() if k not in READ_ONLY}
+    draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(said))), suffix=".toml")
+    while True:
+        try:
+            text = draft.edit()
+            # By id, so that the name may change too.
+            changed = text and await client.put(
+                path_of("jobs", job["id"]), _read(text), if_match=job["version"]
+            )
+        except CronCordError as e:
+            if not can_ask():
+                note(f"Your edits are saved in {draft.path}.")
+                raise
+            errors.report(e)
+            if not ask("Edit again?"):
+                note(f"Your edits are saved in {draft.path}.")
+                return None
+        else:
+            draft.discard()
+            return changed or None
+
+
+def _read(text: str) -> dict[str, Any]:
+    try:
+        fields = parse(text, "TOML")
+    except ValueError as e:
+        raise ConfigError(f"invalid TOML: {e}") from e
+    spec: dict[str, Any] = write_fields(read_job(fields))
+    return spec

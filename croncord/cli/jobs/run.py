@@ -1,0 +1,264 @@
+"""`croncord job run` and `try`: start a job, now or later, or a script that no job has yet."""
+
+import argparse
+import uuid
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.files import is_job_file, read_jobs
+from croncord.cli.jobs.options import read_script
+from croncord.cli.output import note, say, say_json
+from croncord.cli.parser import Verbs, add_verb, moment, pair
+from croncord.cli.runs.commands import summary
+from croncord.cli.runs.logs import follow_run
+from croncord.cli.runs.start import start
+from croncord.cli.runs.wait import outcome_of, succeeded, wait_for_all_nodes, wait_until_ended
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.fields import write_fields
+from croncord.errors import ConfigError
+from croncord.features.workflows.cli import report_workflow
+
+
+def add_verb_why(verbs: Verbs[Any]) -> None:
+    """Add `why`."""
+    why = add_verb(
+        verbs,
+        "why",
+        connected(tell_why),
+        "explain what happened to a scheduled run, and why a job is not running",
+        example=(
+            "croncord job why backup\n"
+            "croncord job why backup --at 2026-11-24T02:30:00Z\n"
+            "croncord job why backup --at 2026-03-29T02:30   # in the job's time zone"
+        ),
+    )
+    why.add_argument("job", metavar="NAME", help="job name")
+    why.add_argument(
+        "--at",
+        default="",
+        metavar="TIME",
+        help="scheduled time that you want explained, in the job's time zone unless it has an offset; default: now",
+    )
+
+
+async def tell_why(client: Client, args: argparse.Namespace) -> None:
+    """Print the answer: the tick's story when a time was asked for, then now and next."""
+    told = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
+    told = await with_warnings(client, told, told["job_id"])
+    if args.json:
+        say_json(told)
+        return
+    say(words.printable(told["summary"]))
+    for heading, sentences in (("Timeline", told["sentences"]), ("Now", told["now"])):
+        say()
+        say(f"{heading}:")
+        for sentence in sentences:
+            say(f"  {_line(sentence)}")
+    say()
+    say(f"Next: {words.printable(told['next']['text'])}")
+    note_warnings(told.get("warnings", ()))
+
+
+def _line(sentence: dict[str, Any]) -> str:
+    at = sentence["at"]
+    clock = f"{at[:10]} {at[11:23]}" if at else " " * 23
+    notes = [sentence["node"]] if sentence["node"] else []
+    notes += [f"term {sentence['term']}"] if sentence["term"] else []
+    notes += [f"rule: {sentence['rule']}"] if sentence["rule"] else []
+    text = words.printable(sentence["text"])
+    return f"{clock}  {text}" + (f"  [{words.printable(', '.join(notes))}]" if notes else "")
+
+
+def add_verb_run(verbs: Verbs[Any]) -> None:
+    """Add `run`."""
+    run = add_verb(
+        verbs,
+        "run",
+        connected(run_job),
+        "start a manual run of a job, now or at a later time",
+        example=(
+            "croncord job run backup --wait\n"
+            "croncord job run extract --wait-workflow\n"
+            "croncord job run restore --param CUSTOMER=4711 --wait\n"
+            "croncord job run restore --param CUSTOMER=4711 --at 2027-01-31T22:00\n"
+            "croncord job run load --param REPORT=@/tmp/report.csv\n"
+            "croncord job run report --env MONTH=2026-10 --node node-2 --follow"
+        ),
+    )
+    run.add_argument("job", metavar="NAME", help="job name")
+    run.add_argument(
+        "--wait",
+        action="store_true",
+        help="wait until the run finishes on all of its nodes; exits with 1 unless it succeeded on all of them",
+    )
+    run.add_argument(
+        "--wait-workflow",
+        action="store_true",
+        help="also wait for all downstream jobs; exits with 1 unless the whole workflow succeeded",
+    )
+    run.add_argument("--follow", action="store_true", help="like --wait, and also stream the logs")
+    run.add_argument(
+        "--param",
+        action="append",
+        default=[],
+        type=pair,
+        metavar="NAME=VALUE",
+        help="set a parameter; use NAME=@PATH for an input file; repeatable",
+    )
+    run.add_argument(
+        "--env",
+        action="append",
+        default=[],
+        type=pair,
+        metavar="KEY=VALUE",
+        help="environment variable for this run only; repeatable",
+    )
+    run.add_argument(
+        "--at",
+        type=moment,
+        metavar="TIME",
+        help="start the run at this time, in the job's time zone unless it has an offset",
+    )
+    run.add_argument(
+        "--idempotency-key",
+        metavar="KEY",
+        help="make the command safe to repeat: the same key and options return the first run; "
+        "the same key with other options is an error",
+    )
+    run.add_argument("--no-dependents", action="store_true", help="do not start downstream jobs")
+    run.add_argument(
+        "--node",
+        default="",
+        metavar="NAME",
+        help="node to run on; default: chosen by the job's target settings",
+    )
+
+
+async def run_job(client: Client, args: argparse.Namespace) -> int:
+    """Start a run; returns 1 when it was waited for and did not succeed."""
+    run = await start(client, path_of("jobs", args.job, "run"), _wish(args), job=args.job)
+    waits = _waits(run)
+    if not (args.wait or args.wait_workflow or args.follow):
+        if args.json:
+            say_json(run)
+        else:
+            say(waits or f"Started run {run['id']} of {words.cell(run['job'])}.")
+        return 0
+    if waits:
+        note(waits)
+    if args.follow:
+        note(f"Run {run['id']} of {words.cell(run['job'])}:")
+        await _follow_all_nodes(client, run)
+    if args.wait_workflow:
+        return await report_workflow(client, run["id"], as_json=args.json, quiet=args.follow)
+    run = await wait_for_all_nodes(client, run["id"])
+    if args.json and not args.follow:
+        say_json(run)
+    else:
+        for line in _result_lines(run):
+            (note if args.follow else say)(line)
+    return 0 if succeeded(run["outcome"]) else 1
+
+
+async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
+    """Print the logs of a run, and then those of the job's other nodes, one node at a time."""
+    await follow_run(client, run)
+    outcome = await outcome_of(client, await wait_until_ended(client, run["id"]))
+    for other in outcome["runs"]:
+        if other["id"] != run["id"]:
+            note(f"Run {other['id']} on {words.cell(other['node'])}:")
+            await follow_run(client, {"id": other["id"], "attempt": 1})
+
+
+def _result_lines(run: dict[str, Any]) -> list[str]:
+    """Describe a finished run; for several nodes, name each one on which it did not succeed."""
+    outcome = run["outcome"]
+    if run["shard_count"] == len(outcome["runs"]) == 1:
+        return [summary(run)]
+    return [
+        f"{words.cell(run['job'])} {outcome['summary']}.",
+        *(
+            f"  {words.cell(it['node'])}: {it['state'].replace('_', ' ')}, run {it['id']}"
+            for it in outcome["runs"]
+            if not succeeded(it)
+        ),
+    ]
+
+
+def add_verb_try(verbs: Verbs[Any]) -> None:
+    """Add `try`."""
+    trying = add_verb(
+        verbs,
+        "try",
+        connected(try_job),
+        "start a test run of a script or job file without saving it, and stream the logs",
+        example=(
+            "croncord job try sweep.sh\n"
+            "croncord job try backup.sh --job backup   # use the settings of the job backup\n"
+            "croncord job try new-job.toml"
+        ),
+        prints_data=False,
+    )
+    trying.add_argument(
+        "file", metavar="FILE", help="a script, or a .toml, .json or .yaml file with one job"
+    )
+    trying.add_argument(
+        "--job", metavar="NAME", help="run the script with the settings of this job"
+    )
+
+
+async def try_job(client: Client, args: argparse.Namespace) -> int:
+    """Run a definition once; returns 1 when it did not succeed."""
+    run = await client.post(f"{path_of('jobs')}:try", await _tried(client, args))
+    note(f"Test run {run['id']}:")
+    await follow_run(client, run)
+    run = await wait_until_ended(client, run["id"])
+    note(summary(run))
+    return 0 if succeeded(run) else 1
+
+
+async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
+    """Return the definition that the arguments name. Raises Invalid and ConfigError."""
+    if not is_job_file(args.file):
+        job = await client.get(path_of("jobs", args.job)) if args.job else {}
+        return {**job, "script": read_script(args.file)}
+    if args.job:
+        raise ConfigError("--job works only with a script, not with a job file", hint="Omit --job.")
+    jobs = read_jobs(Path(args.file)).jobs
+    if len(jobs) != 1:
+        raise ConfigError(
+            f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
+        )
+    fields: dict[str, Any] = write_fields(jobs[0])
+    return fields
+
+
+def _waits(run: dict[str, Any]) -> str:
+    """Say what a run waits for before it may start; empty for nothing."""
+    name = f"Run {run['id']} of {words.cell(run['job'])}"
+    if (run.get("approval") or {}).get("by") == "":
+        return f"{name} is waiting for approval by another user."
+    if run.get("is_later"):
+        when = words.absolute(run["nominal_time"], datetime.now(UTC))
+        return f"{name} starts at {when}. To cancel it, run `croncord run kill {run['id']}`."
+    return ""
+
+
+def _wish(args: argparse.Namespace) -> dict[str, Any]:
+    """Return how the run is to be, as the API takes it."""
+    key = args.idempotency_key or uuid.uuid4().hex
+    body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": key}
+    if args.param:
+        body["parameters"] = dict(args.param)
+    if args.node:
+        body["node"] = args.node
+    if args.at:
+        body["at"] = args.at
+    if args.no_dependents:
+        body["fire_dependents"] = False
+    return body

@@ -1,0 +1,79 @@
+"""`croncord run approve` and `reject`, and the list of inputs that an approver reviews."""
+
+import argparse
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.parser import Verbs, add_old_name, add_verb
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.runs.approval_text import input_lines
+
+
+def add_verbs_approval(verbs: Verbs[Any]) -> None:
+    """Add `approve` and `reject`."""
+    approve = add_verb(
+        verbs,
+        "approve",
+        connected(approve_run),
+        "approve a run that another user requested",
+        example="croncord run approve 06kh1v7qbs8n2g5m9k3d0r4c",
+    )
+    approve.add_argument("run", metavar="RUN", help="run ID")
+    approve.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    refuse = add_verb(
+        verbs,
+        "reject",
+        connected(refuse_run),
+        "reject a run that is waiting for approval",
+        example="croncord run reject 06kh1v7qbs8n2g5m9k3d0r4c --note 'not before the release'",
+    )
+    refuse.add_argument("run", metavar="RUN", help="run ID")
+    refuse.add_argument(
+        "--note",
+        default="",
+        metavar="TEXT",
+        help="reason for the rejection, saved in the run record",
+    )
+    add_old_name(verbs, "refuse", of="reject")
+
+
+def say_inputs(run: dict[str, Any]) -> None:
+    """Print all values and input files of a run, in full."""
+    if lines := input_lines(run["environment"], run.get("secrets", ()), run.get("given", {})):
+        say("inputs:")
+    for line in lines:
+        say(f"  {words.printable(line)}")
+
+
+async def approve_run(client: Client, args: argparse.Namespace) -> int:
+    """Print the inputs of a run and approve it; in a terminal, ask first."""
+    if not args.json:
+        run = await client.get(path_of("runs", args.run))
+        if run["state"] == "pending" and run.get("approval") and not run["approval"]["by"]:
+            where = f" on {words.cell(run['target'])}" if run["target"] else ""
+            job = f"{words.cell(run['job'])} (version {run['job_version']}){where}"
+            say(f"{words.cell(run['by'] or 'An upstream job')} requested a run of {job}.")
+            say_inputs(run)
+            if not args.yes and can_ask() and not ask("Approve this run?"):
+                note("The run is still waiting for approval.")
+                return 1
+    run = await client.post(path_of("runs", args.run, "approve"), {}, repeatable=True)
+    _tell(run, "approved", as_json=args.json)
+    return 0
+
+
+async def refuse_run(client: Client, args: argparse.Namespace) -> None:
+    """Refuse a run."""
+    body = {"note": args.note}
+    run = await client.post(path_of("runs", args.run, "refuse"), body, repeatable=True)
+    _tell(run, "rejected", as_json=args.json)
+
+
+def _tell(run: dict[str, Any], how: str, *, as_json: bool) -> None:
+    if as_json:
+        say_json(run)
+    else:
+        say(f"Run {run['id']} of {words.cell(run['job'])} was {how}.")

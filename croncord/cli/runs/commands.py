@@ -1,0 +1,301 @@
+"""`croncord run`: what was launched, what came of it, its output, and ending it."""
+
+import argparse
+from datetime import UTC, datetime
+from typing import Any
+
+from croncord.cli import format as words
+from croncord.cli.calling import connected
+from croncord.cli.output import (
+    Column,
+    note,
+    paint,
+    say,
+    say_facts,
+    say_json,
+    say_table,
+    state_colour,
+)
+from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
+from croncord.cli.runs.approval import add_verbs_approval, say_inputs
+from croncord.cli.runs.logs import add_verb_log
+from croncord.cli.runs.wait import wait_until_ended
+from croncord.cli.since_until import add_since_and_until, since_and_until
+from croncord.client.http import Client
+from croncord.client.wire import path_of
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.features.artifacts.cli import add_verb_files
+from croncord.features.search.cli import add_verb_search
+from croncord.features.workflows.cli import add_verbs_flow
+
+_SHOWN = 30
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    """Add `run` and its verbs."""
+    verbs = add_noun(
+        nouns, "run", "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals"
+    )
+    listing = add_verb(
+        verbs,
+        "list",
+        connected(list_runs),
+        "list runs, newest first",
+        example="croncord run list --job backup --state failed --since 2026-11-01",
+    )
+    listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
+    add_run_filters(listing)
+    show = add_verb(
+        verbs,
+        "show",
+        connected(show_run),
+        "show the details of a run",
+        example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c",
+    )
+    show.add_argument("run", metavar="RUN", help="run ID")
+    kill = add_verb(
+        verbs,
+        "kill",
+        connected(kill_run),
+        "kill a running run and all its processes, or cancel a queued run",
+        example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait",
+    )
+    kill.add_argument("run", metavar="RUN", help="run ID")
+    kill.add_argument(
+        "--grace",
+        metavar="SECONDS",
+        type=duration,
+        help="time between SIGTERM and SIGKILL; default: the job's grace period",
+    )
+    kill.add_argument("--wait", action="store_true", help="wait until the run has finished")
+    add_verbs_approval(verbs)
+    add_verbs_flow(verbs)
+    add_verb_log(verbs)
+    add_verb_files(verbs)
+    add_verb_search(verbs)
+
+
+def add_run_filters(parser: argparse.ArgumentParser) -> None:
+    """Add the options that choose among runs."""
+    parser.add_argument(
+        "--state",
+        action="append",
+        choices=[s.value for s in RunState],
+        metavar="STATE",
+        help="only runs in this state (repeatable): %(choices)s",
+    )
+    parser.add_argument(
+        "--reason",
+        action="append",
+        choices=[r.value for r in Reason],
+        metavar="REASON",
+        help="only runs with this reason (repeatable): %(choices)s",
+    )
+    parser.add_argument(
+        "--node", action="append", metavar="NAME", help="only runs on this node (repeatable)"
+    )
+    parser.add_argument(
+        "--trigger",
+        action="append",
+        choices=[t.value for t in Trigger],
+        metavar="TRIGGER",
+        help="only runs with this trigger (repeatable): %(choices)s",
+    )
+    add_since_and_until(parser)
+    parser.add_argument(
+        "--skipped",
+        action=SingleValue,
+        choices=("all", "none", "series", "unpaused"),
+        help="how to list skipped runs: 'all' lists each one; 'none' hides them; 'series' collapses a long series of "
+        "skipped runs into one line; 'unpaused' is like 'series' but hides the skipped runs of paused jobs; "
+        "default: 'series' ('all' if you use --json)",
+    )
+    parser.add_argument(
+        "--limit",
+        type=at_least_one,
+        default=_SHOWN,
+        metavar="N",
+        help=f"maximum number of runs; default: {_SHOWN}",
+    )
+
+
+async def list_runs(client: Client, args: argparse.Namespace) -> None:
+    """Print the runs that match."""
+    say_runs(await find_runs(client, args), as_json=args.json)
+
+
+async def find_runs(client: Client, args: argparse.Namespace) -> list[dict[str, Any]]:
+    """Return the runs that match the options, and long series of skipped ticks where they stand."""
+    names = ("job", "state", "reason", "node", "trigger")
+    query = {name: getattr(args, name) for name in names} | await since_and_until(client, args)
+    how = args.skipped or ("all" if args.json else "series")
+    if how == "all":
+        return await client.items(path_of("runs"), query, at_most=args.limit)
+    found: list[dict[str, Any]] = []
+    async for page in client.pages(path_of("runs"), {**query, "skipped": how}, at_most=args.limit):
+        series = {each["after"]: _series_row(each) for each in page["skipped"]}
+        rows = [{"id": ""}, *page["items"]]
+        found += [row for run in rows for row in (run, series.get(run["id"])) if row and row["id"]]
+    return found
+
+
+def _series_row(series: dict[str, Any]) -> dict[str, Any]:
+    """Return the line of the table that stands for a series of skipped ticks."""
+    more = "over " if series["is_more"] else ""
+    return {
+        "id": f"{more}{series['count']} runs",
+        "job": series["job"],
+        "state": RunState.SKIPPED.value,
+        "reason": series["reason"],
+        "nominal_time": series["until"],
+    }
+
+
+def say_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
+    """Print runs as a table, or as JSON."""
+    if as_json:
+        say_json(runs)
+        return
+    now = datetime.now(UTC)
+    columns = [
+        Column("RUN", lambda r: r["id"]),
+        Column("JOB", lambda r: words.cell(r["job"])),
+        Column("STATE", lambda r: r["state"], colour=state_colour),
+        Column("REASON", lambda r: words.cell(r.get("reason"))),
+        Column("SCHEDULED", lambda r: words.relative(r["nominal_time"], now)),
+        Column("NODE", lambda r: words.cell(r.get("node"))),
+        Column("EXIT", exit_words, align="right"),
+        Column("DURATION", lambda r: words.took(r.get("duration_ms")), align="right"),
+    ]
+    say_table(columns, runs, "No runs match.")
+
+
+def exit_words(run: dict[str, Any]) -> str:
+    """Return how the process ended: its exit status, or the signal that ended it."""
+    if run.get("signal"):
+        return f"signal {run['signal']}"
+    code = run.get("exit_code")
+    return "-" if code is None else str(code)
+
+
+async def show_run(client: Client, args: argparse.Namespace) -> None:
+    """Print one run."""
+    run = await client.get(path_of("runs", args.run))
+    if args.json:
+        say_json(run)
+        return
+    say(summary(run))
+    if len((outcome := run.get("outcome", {})).get("runs", ())) > 1:
+        say(f"Overall: {outcome['summary']}.")
+    say_facts(_facts(run, datetime.now(UTC)))
+    say_inputs(run)
+    if run.get("excerpt"):
+        say("last log lines:")
+        for line in str(run["excerpt"]).splitlines():
+            say(f"  {words.printable(line)}")
+
+
+def summary(run: dict[str, Any]) -> str:
+    """Return one sentence about a run."""
+    state = str(run["state"])
+    sentence = f"{words.cell(run['job'])} {paint(state.replace('_', ' '), state_colour(state))}"
+    if run.get("reason"):
+        sentence += f" ({str(run['reason']).replace('_', ' ')})"
+    if run.get("node"):
+        sentence += f" on {words.cell(run['node'])}"
+    if run.get("duration_ms") is not None:
+        sentence += f" after {words.took(run['duration_ms'])}"
+    if state == RunState.FAILED and exit_words(run) != "-":
+        ended = exit_words(run)
+        sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
+    return sentence + "."
+
+
+_RECOVERED = {
+    "quorum": "the node was lost; the recovered logs contain everything that a majority of the log copies had on disk",
+    "partial": "the node was lost; the logs may be incomplete",
+}
+_UNAVAILABLE = {
+    "deleted": "no node; the logs were deleted to free disk space or by retention",
+    "lost": "no node; all complete copies of the logs were lost",
+    "unreachable": "no reachable node; start the nodes that are down",
+}
+
+
+def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
+    log = run.get("log") or {}
+    cut = log.get("truncated_bytes") or 0
+    told = run.get("messages") or {}
+    output = f"{words.size(log.get('bytes', 0))} in {words.plural(log.get('lines', 0), 'line')}"
+    return [
+        ("run", run["id"]),
+        ("job version", words.cell(run.get("job_version"))),
+        ("detail", words.cell(run.get("detail"))),
+        ("anomaly", words.cell(run.get("unusual"))),
+        ("waiting for", words.cell(run.get("waits_for"))),
+        ("scheduled", words.absolute(run["nominal_time"], now)),
+        ("trigger", words.cell(run.get("trigger"))),
+        ("requested by", words.cell(run.get("by"))),
+        ("approved by", words.cell((run.get("approval") or {}).get("by"))),
+        ("attempt", words.cell(run.get("attempt"))),
+        ("started", words.absolute(run.get("started_at"), now)),
+        ("start delay", words.took(run.get("lateness_ms"))),
+        ("finished", words.absolute(run.get("finished_at"), now)),
+        ("exit", exit_words(run)),
+        ("CPU time", _seconds(run.get("cpu_seconds"))),
+        ("peak memory", words.size(run.get("max_rss_bytes"))),
+        ("logs", output + (f"; {words.size(cut)} truncated" if cut else "")),
+        ("artifacts", _files_words(run.get("files") or {})),
+        ("progress", words.cell(told.get("progress"))),
+        ("metrics", words.cell(told.get("metrics"))),
+        ("annotations", words.cell(told.get("notices"))),
+        ("outputs", words.cell(told.get("outputs"))),
+        ("rejected outputs", words.cell(told.get("rejected_outputs"))),
+        ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
+        (
+            "stored on",
+            _UNAVAILABLE.get(log.get("unavailable") or "", words.cell(log.get("copies"))),
+        ),
+        ("kill", _kill_words(run.get("kill"), now)),
+    ]
+
+
+def _files_words(files: dict[str, Any]) -> str:
+    if not files.get("count") and not files.get("left_out"):
+        return "-"
+    text = f"{words.plural(files['count'], 'file')}, {words.size(files['bytes'])}"
+    return text + (f"; {files['left_out']} not stored" if files["left_out"] else "")
+
+
+def _seconds(value: float | None) -> str:
+    return "-" if value is None else f"{value:.2f} s"
+
+
+def _kill_words(kill: dict[str, Any] | None, now: datetime) -> str:
+    if not kill:
+        return "-"
+    text = f"requested by {words.cell(kill.get('by'))} {words.relative(kill['requested_at'], now)}"
+    if kill.get("survivors"):
+        return f"{text}; still running: process {words.cell(kill['survivors'])}"
+    if kill.get("confirmed_at"):
+        return f"{text}; all processes have exited"
+    return f"{text}; pending: the node has not confirmed the kill yet"
+
+
+async def kill_run(client: Client, args: argparse.Namespace) -> int:
+    """Ask for the end of a run; with --wait return when it has ended."""
+    body = {} if args.grace is None else {"grace_seconds": args.grace}
+    run = await client.post(path_of("runs", args.run, "kill"), body, repeatable=True)
+    if args.wait:
+        run = await wait_until_ended(client, run["id"])
+    survivors = (run.get("kill") or {}).get("survivors")
+    if args.json:
+        say_json(run)
+    elif args.wait:
+        say(summary(run))
+    else:
+        say(f"Kill requested for run {run['id']} of {words.cell(run['job'])}.")
+    if survivors:
+        note(f"Still running: process {words.cell(survivors)}.")
+        return 1
+    return 0

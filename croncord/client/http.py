@@ -1,0 +1,344 @@
+"""The HTTP client of the API: tries the nodes in turn and outlasts an election.
+
+A node that cannot be connected to, or that answers 503 (nothing was done), is followed by the next
+one. A call whose answer got lost is repeated only if repeating it is harmless.
+"""
+
+import asyncio
+import ssl
+import time
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+import aiohttp
+from yarl import URL
+
+from croncord import __version__
+from croncord.cli.connection import Connection, is_this_machine
+from croncord.client.problem import error_of, is_problem
+from croncord.client.wire import Answer, Query, Request, target
+from croncord.errors import CronCordError, NotReady, OutcomeUnknown, Unreachable
+from croncord.net.http_client import ProxyError, client_session, proxy_refusal
+from croncord.net.proxies import bypass_hint
+from croncord.text.os_errors import os_error_text
+from croncord.tls import UNTRUSTED_CODES
+from croncord.tls.trust import client_context, with_common_rules
+
+CONNECT_SECONDS = 5
+TUNNEL_SECONDS = 20
+"""Limits all steps before a request is sent, including a proxy's response to CONNECT."""
+ANSWER_SECONDS = 30
+PATIENCE_SECONDS = 10.0
+"""How long 503 answers are outlasted: several elections."""
+_PAUSE_SECONDS = 0.25
+_PAGE = 100
+_CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
+_CHECK_PROXY = (
+    "The CLI uses the proxy variables of your shell. List them with `env | grep -i _proxy`."
+)
+
+
+class AnswerLost(Exception):
+    """The connection broke after the call was sent."""
+
+
+class Client:
+    """Calls the API of whichever node answers; use it as an async context manager.
+
+    Every method raises the CronCordError that the answer reports, Unreachable when no node could be
+    connected to, and OutcomeUnknown when a change was sent and its answer got lost.
+    """
+
+    def __init__(
+        self, connection: Connection, *, patience_seconds: float = PATIENCE_SECONDS
+    ) -> None:
+        self._connection = connection
+        self._urls = list(connection.urls)
+        self._patience_seconds = patience_seconds
+        self._session: aiohttp.ClientSession | None = None
+        self.stale: tuple[str, str] | None = None
+        """Node and age in seconds, when an answer came from a node's own copy."""
+
+    async def __aenter__(self) -> Self:
+        self._session = client_session(
+            find_proxy=self._connection.proxy_for,
+            tls=self._connection.tls or _system_trust(),
+            timeout=_timeout(ANSWER_SECONDS),
+            headers={"User-Agent": f"croncord/{__version__}"},
+            decompress=True,
+        )
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    async def get(
+        self, path: str, query: Query | None = None, *, outlast_seconds: float = 0
+    ) -> Any:
+        """Return the JSON at `path`; `outlast_seconds` is how long "no node answers" is borne."""
+        request = Request(method="GET", path=path, query=query, repeatable=True)
+        return (await self._call(request, outlast_seconds)).json()
+
+    async def post(
+        self,
+        path: str,
+        body: Any = None,
+        *,
+        form: Mapping[str, str | Path] | None = None,
+        repeatable: bool = False,
+    ) -> Any:
+        """Do something; `repeatable` when the body makes it harmless to say it twice.
+
+        With a `form` that is sent instead of the body.
+        """
+        request = Request(method="POST", path=path, body=body, form=form, repeatable=repeatable)
+        return (await self._call(request)).json()
+
+    async def put(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
+        """Create or replace; with `if_match` only that version."""
+        request = Request(
+            method="PUT", path=path, body=body, if_match=if_match, repeatable=if_match is None
+        )
+        return (await self._call(request)).json()
+
+    async def patch(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
+        """Apply a JSON merge patch; with `if_match` only to that version."""
+        request = Request(
+            method="PATCH", path=path, body=body, if_match=if_match, repeatable=if_match is None
+        )
+        return (await self._call(request)).json()
+
+    async def delete(
+        self, path: str, query: Query | None = None, *, if_match: int | None = None
+    ) -> None:
+        """Delete what is at `path`; with `if_match` only that version."""
+        await self._call(Request(method="DELETE", path=path, query=query, if_match=if_match))
+
+    async def items(
+        self, path: str, query: Query | None = None, *, at_most: int | None = None
+    ) -> list[dict[str, Any]]:
+        """Return the items of all pages of a list, or the first `at_most`."""
+        pages = self.pages(path, query, at_most=at_most)
+        return [item async for page in pages for item in page["items"]]
+
+    async def pages(
+        self, path: str, query: Query | None = None, *, at_most: int | None = None
+    ) -> AsyncIterator[dict[str, Any]]:
+        """Yield the pages of a list, until they have so many items."""
+        count, cursor = 0, ""
+        while at_most is None or count < at_most:
+            limit = _PAGE if at_most is None else min(_PAGE, at_most - count)
+            page = await self.get(path, {**(query or {}), "limit": limit, "cursor": cursor or None})
+            yield page
+            count += len(page["items"])
+            cursor = page.get("next_cursor") or ""
+            if not cursor:
+                return
+
+    @asynccontextmanager
+    async def stream(
+        self,
+        path: str,
+        query: Query,
+        *,
+        headers: Mapping[str, str],
+        quiet_seconds: float,
+        method: str = "GET",
+        body: Any = None,
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Open a body of unknown length on the first node that answers with 200.
+
+        Raises Unreachable also when the connection breaks while the body is read, or when nothing
+        came for `quiet_seconds`.
+        """
+        request = Request(method=method, path=path, query=query, body=body)
+        response = await self._open_stream(request, headers, quiet_seconds)
+        try:
+            yield response.content.iter_any()
+        except (aiohttp.ClientError, TimeoutError) as e:
+            os_error_text = str(e) or "no more data was received"
+            raise Unreachable(
+                f"the connection to {response.url.origin()} was lost: {os_error_text}"
+            ) from e
+        finally:
+            response.close()
+
+    async def _open_stream(
+        self, request: Request, headers: Mapping[str, str], quiet_seconds: float
+    ) -> aiohttp.ClientResponse:
+        failures: list[CronCordError] = []
+        data, own_headers = request.content()
+        for url in tuple(self._urls):
+            try:
+                response = await self._http.request(
+                    request.method,
+                    target(url, request.path, request.query),
+                    data=data,
+                    headers={**self._headers(url), **own_headers, **headers},
+                    timeout=_timeout(quiet_seconds),
+                    allow_redirects=False,
+                )
+                if response.status == 200:
+                    self._prefer(url)
+                    return response
+                problem = self._error_of(url, request, response.status, await response.read())
+            except (aiohttp.ClientError, TimeoutError, OSError) as e:
+                failures.append(self._unreachable(url, e))
+                continue
+            if response.status != NotReady.status and not isinstance(problem, Unreachable):
+                raise problem
+            failures.append(problem)
+        raise _summary(failures)
+
+    async def _call(self, request: Request, outlast_seconds: float = 0) -> Answer:
+        begun = time.monotonic()
+        while True:
+            failures: list[CronCordError] = []
+            patience = outlast_seconds
+            for url in tuple(self._urls):
+                try:
+                    answer = await self._once(url, request)
+                except AnswerLost as e:
+                    if not request.repeatable:
+                        raise _unknown(url) from e
+                    failures.append(Unreachable(f"{url}: the connection was lost"))
+                    patience = max(outlast_seconds, self._patience_seconds)
+                    continue
+                except (aiohttp.ClientError, TimeoutError, OSError) as e:
+                    failures.append(self._unreachable(url, e))
+                    continue
+                if answer.status < 300:
+                    self._prefer(url)
+                    self._remember_staleness(answer)
+                    return answer
+                problem = self._error_of(url, request, answer.status, answer.body)
+                if isinstance(problem, Unreachable):
+                    failures.append(problem)
+                    continue
+                if answer.status != NotReady.status and not (
+                    request.repeatable and isinstance(problem, OutcomeUnknown)
+                ):
+                    raise problem
+                failures.append(problem)
+                patience = max(outlast_seconds, self._patience_seconds)
+            if time.monotonic() - begun + _PAUSE_SECONDS > patience:
+                raise _summary(failures)
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _once(self, url: URL, request: Request) -> Answer:
+        data, headers = request.content()
+        try:
+            async with self._http.request(
+                request.method,
+                target(url, request.path, request.query),
+                data=data,
+                headers={**self._headers(url), **headers},
+                allow_redirects=False,
+            ) as response:
+                return Answer(url, response.status, response.headers, await response.read())
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, ProxyError):
+            raise  # nothing was sent
+        except (aiohttp.ClientError, TimeoutError, ConnectionError) as e:
+            raise AnswerLost from e
+
+    def _error_of(self, url: URL, request: Request, status: int, body: bytes) -> CronCordError:
+        """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
+        proxy = self._connection.proxy_for(url) if url.scheme == "http" else None
+        if not proxy or not (status in (401, 403) or status >= 500) or is_problem(body):
+            return error_of(status, body, str(url))
+        message = proxy_refusal(proxy, url, status)
+        if status < 500 or request.repeatable or request.method == "GET":
+            return Unreachable(message, hint=_CHECK_PROXY)
+        return OutcomeUnknown(message, hint=_CHECK_BEFORE_RETRY)
+
+    def _unreachable(self, url: URL, error: Exception) -> Unreachable:
+        if isinstance(error, ProxyError):
+            return Unreachable(str(error), hint=_CHECK_PROXY)
+        if isinstance(error, aiohttp.ClientConnectorCertificateError):
+            return _untrusted(url, error.certificate_error)
+        message = f"{url}: {os_error_text(error)}"
+        if isinstance(error, aiohttp.ClientSSLError):
+            hint = "If the node does not use HTTPS, use http:// in the URL."
+            return Unreachable(message, hint=hint)
+        if proxy := self._connection.proxy_for(url):
+            return Unreachable(f"{message} through {proxy}; {bypass_hint(url)}", hint=_CHECK_PROXY)
+        return Unreachable(message)
+
+    @property
+    def asks_this_machine(self) -> bool:
+        """Whether the node that answered last is on this machine."""
+        return is_this_machine(self._urls[0])
+
+    @property
+    def _http(self) -> aiohttp.ClientSession:
+        assert self._session is not None, "use the client as a context manager"
+        return self._session
+
+    def _headers(self, url: URL) -> dict[str, str]:
+        token = self._connection.token_for(url)
+        return {"Authorization": f"Bearer {token}"} if token else {}
+
+    def _prefer(self, url: URL) -> None:
+        self._urls.remove(url)
+        self._urls.insert(0, url)
+
+    def _remember_staleness(self, answer: Answer) -> None:
+        age = answer.headers.get("Croncord-Stale")
+        if age is not None:
+            self.stale = (answer.headers.get("Croncord-Node", str(answer.url)), age)
+
+
+def _system_trust() -> ssl.SSLContext:
+    """Reuse the CAs that aiohttp loaded on import: loading them again would delay every command."""
+    loaded = getattr(aiohttp.connector, "_SSL_CONTEXT_VERIFIED", None)
+    return with_common_rules(loaded) if loaded else client_context()
+
+
+def _timeout(read_seconds: float) -> aiohttp.ClientTimeout:
+    return aiohttp.ClientTimeout(
+        total=None, connect=TUNNEL_SECONDS, sock_connect=CONNECT_SECONDS, sock_read=read_seconds
+    )
+
+
+def _untrusted(url: URL, error: Exception) -> Unreachable:
+    code = getattr(error, "verify_code", 0)
+    cause = getattr(error, "verify_message", "") or str(error)
+    if code in UNTRUSTED_CODES:
+        return Unreachable(
+            f"{url}: the node's certificate is not signed by a trusted certificate authority (CA): "
+            f"{cause}",
+            hint="Pass the cluster's CA certificate with --ca FILE or CRONCORD_CA_FILE. It is the ca.pem from "
+            "`croncord cluster init-tls`. Each node also has a copy in its data directory.",
+        )
+    hint = "Use a host name or IP address listed in the certificate, or renew the certificate with `croncord cluster init-tls`."
+    return Unreachable(f"{url}: the node's certificate is not valid: {cause}", hint=hint)
+
+
+def _unknown(url: URL) -> OutcomeUnknown:
+    return OutcomeUnknown(
+        f"{url} closed the connection before responding; the change may or may not have been applied",
+        hint=_CHECK_BEFORE_RETRY,
+    )
+
+
+def _summary(failures: list[CronCordError]) -> CronCordError:
+    answered = [f for f in failures if not isinstance(f, Unreachable)]
+    if answered:
+        return answered[-1]
+    hints = [f.hint for f in failures if f.hint]
+    return Unreachable(
+        "cannot reach any node: " + "; ".join(f.message for f in failures),
+        hint=hints[0]
+        if hints
+        else "Is `croncord serve` running? "
+        "Run this command as the same user as the node, or specify a node with --url.",
+    )

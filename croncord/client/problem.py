@@ -1,0 +1,83 @@
+"""From an answer that says no (RFC 9457 problem details) to the exception that means it."""
+
+from typing import Any
+
+import msgspec
+
+from croncord import errors
+from croncord.client.wire import SEVERAL
+from croncord.errors import CronCordError, FieldError, Invalid
+
+_BY_STATUS: dict[int, type[CronCordError]] = {
+    400: errors.Malformed,
+    401: errors.Unauthenticated,
+    403: errors.Forbidden,
+    404: errors.NotFound,
+    409: errors.Conflict,
+    412: errors.VersionChanged,
+    413: errors.TooLarge,
+    503: errors.NotReady,
+    504: errors.OutcomeUnknown,
+}
+
+
+def error_of(status: int, body: bytes, url: str) -> CronCordError:
+    """Return the error that an answer with that status and body reports."""
+    problem = _problem(body)
+    if problem is None:
+        return _foreign(status, url)
+    detail = str(problem.get("detail") or problem.get("title") or f"status {status}")
+    hint = str(problem.get("hint") or "")
+    if status == errors.Invalid.status:
+        return _invalid(problem, detail, hint)
+    if status == errors.NoLeader.status and problem.get("title") == errors.NoLeader.title:
+        return errors.NoLeader(detail, hint=hint)
+    if status == errors.Unauthenticated.status:
+        hint = hint or "Pass an API token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
+    return _BY_STATUS.get(status, CronCordError)(detail, hint=hint)
+
+
+def is_problem(body: bytes) -> bool:
+    """Return whether the body has the format of a node's error response."""
+    return _problem(body) is not None
+
+
+def _problem(body: bytes) -> dict[str, Any] | None:
+    try:
+        value = msgspec.json.decode(body)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+    return value if isinstance(value, dict) and "title" in value else None
+
+
+def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
+    listed = problem.get("errors")
+    fields = [
+        FieldError(str(e.get("field", "")), str(e.get("message", "")))
+        for e in (listed if isinstance(listed, list) else [])
+        if isinstance(e, dict)
+    ]
+    if repeated := [it.field for it in fields if it.field.endswith(SEVERAL)]:
+        option = f"--{repeated[0].removesuffix(SEVERAL)}"
+        return Invalid(
+            [
+                FieldError(
+                    option, "is given more than once, which this node's version does not support"
+                )
+            ],
+            hint=f"Pass {option} only once, or upgrade the node.",
+        )
+    return Invalid(fields or [FieldError("request", detail)], hint=hint)
+
+
+def _foreign(status: int, url: str) -> CronCordError:
+    """Explain an answer that no CronCord node gives."""
+    if status in _BY_STATUS:
+        return _BY_STATUS[status](
+            f"{url} responded with status {status} and no error details",
+            hint="Check whether a proxy or load balancer in front of the node sent this response.",
+        )
+    return errors.ConfigError(
+        f"{url} responded with status {status} and does not appear to be a CronCord node",
+        hint="Check --url: another program may be listening on that port.",
+    )
