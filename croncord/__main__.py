@@ -12,13 +12,13 @@ from croncord.errors import ConfigError
 RUNS_NODES = find_spec("fcntl") is not None
 """Windows has no such module: there the commands speak with nodes elsewhere."""
 NODE_NOUNS = {
-    "join": Noun("croncord.daemon.join", "add this host to a cluster and start the service"),
+    "join": Noun("croncord.daemon.setup.join", "add this host to a cluster and start the service"),
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
     "demo": Noun("croncord.daemon.demo", "run a local demo cluster with sample jobs"),
 }
 NOUNS = CLIENT_NOUNS
 if RUNS_NODES:
-    recovering = CLIENT_NOUNS["cluster"]._replace(module="croncord.daemon.recover")
+    recovering = CLIENT_NOUNS["cluster"]._replace(module="croncord.daemon.recovery.recover")
     NOUNS = {**NODE_NOUNS, **CLIENT_NOUNS, "cluster": recovering}
 
 

@@ -35,14 +35,14 @@ from croncord.daemon.bootstrap import (
 from croncord.daemon.cluster_entry import MembershipWatch, find_place, identity_of, make_replica
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.data_dir import DataDir, removal_of
-from croncord.daemon.disk_room import DiskRoom, explained
+from croncord.daemon.disk_space import DiskRoom, explained
 from croncord.daemon.history_writer import HistoryWriter
 from croncord.daemon.log_level import LevelInForce
-from croncord.daemon.only_here import OnlyHere
-from croncord.daemon.output_jobs import OutputParts
+from croncord.daemon.log_tasks import OutputParts
 from croncord.daemon.renewal import Renewal, load_tls, node_tls
 from croncord.daemon.role_change import become_worker
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
+from croncord.daemon.sole_copies import OnlyHere
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features.notifications.tasks import notify_parts

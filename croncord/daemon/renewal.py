@@ -17,7 +17,7 @@ from croncord.clock import Clock
 from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.daemon_log import configure_log
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 from croncord.errors import ConfigError, CronCordError
 from croncord.metrics import Family, gauge
 from croncord.tls.certificate import Identity, TlsFiles, check_pair

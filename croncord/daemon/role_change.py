@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.only_here import OnlyHere
+from croncord.daemon.sole_copies import OnlyHere
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.host.vitals import VitalsProbe

@@ -16,12 +16,12 @@ from croncord.cli.output import note, say, say_json
 from croncord.cli.parser import Nouns
 from croncord.config.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
 from croncord.config.settings import Settings, check_worker, load_settings
-from croncord.daemon import service_unit
+from croncord.daemon.container_init import start_as_child
 from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, start_anew
-from croncord.daemon.first_process import start_as_child
-from croncord.daemon.ownership import check_not_started_by_root, checked_place_of
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
+from croncord.daemon.setup import service_unit
+from croncord.daemon.setup.ownership import check_not_started_by_root, checked_place_of
 from croncord.domain.auth.credentials import Role
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
@@ -381,7 +381,7 @@ def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[A
 
 
 def _check_config(args: argparse.Namespace) -> int:
-    from croncord.daemon.config_check import obstacles  # noqa: PLC0415  # not for workers
+    from croncord.daemon.setup.config_check import obstacles  # noqa: PLC0415  # not for workers
 
     try:
         found = obstacles(read_settings(args))

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from croncord.clock import Clock
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,7 @@ from croncord.daemon.bootstrap import RETRY_SECONDS, prepare_data_dir, says_the_
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.data_dir import DataDir, cluster_secret, removal_of, start_anew
 from croncord.daemon.log_level import LevelInForce
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node

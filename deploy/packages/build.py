@@ -16,7 +16,7 @@ from pathlib import Path
 from help_files import write_help_files
 from sbom import sbom_of
 
-from croncord.daemon.service_unit import write_unit
+from croncord.daemon.setup.service_unit import write_unit
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

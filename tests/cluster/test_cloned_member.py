@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
 
-from croncord.daemon.service_unit import WRONG_SETTINGS
+from croncord.daemon.setup.service_unit import WRONG_SETTINGS
 
 pytestmark = pytest.mark.cluster
 

@@ -10,7 +10,7 @@ from container_engine import CONTAINER_FILES, DATA_DIR, header_commands, run
 
 from croncord.cli.connection import local_data_dir
 from croncord.config.settings import load_settings
-from croncord.daemon.first_process import EXIT_DELAY
+from croncord.daemon.container_init import EXIT_DELAY
 
 COMPOSE = CONTAINER_FILES / "compose.yaml"
 IMAGE = (CONTAINER_FILES / "Containerfile").read_text()

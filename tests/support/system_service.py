@@ -5,7 +5,7 @@ import pwd
 
 import pytest
 
-from croncord.daemon import ownership
+from croncord.daemon.setup import ownership
 
 SERVICE_USER = pwd.getpwnam("nobody")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")

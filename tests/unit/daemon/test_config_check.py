@@ -17,7 +17,7 @@ from croncord.__main__ import main
 from croncord.daemon import serve
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.ownership import acting_as, check_not_started_by_root
+from croncord.daemon.setup.ownership import acting_as, check_not_started_by_root
 
 
 @pytest.fixture

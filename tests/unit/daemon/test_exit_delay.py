@@ -10,7 +10,7 @@ from waiting import HANG_SECONDS
 
 PROGRAM = """
 import sys
-from croncord.daemon.first_process import start_as_child
+from croncord.daemon.container_init import start_as_child
 sys.exit(start_as_child(lambda: int(sys.argv[1])))
 """
 

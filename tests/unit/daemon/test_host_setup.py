@@ -10,10 +10,10 @@ from sample_services import CLUSTER_SECRET, fast_directory
 from system_service import SERVICE_USER, needs_root, owners
 
 from croncord.__main__ import main
-from croncord.daemon import cluster_init
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.host_setup import HostSetup
-from croncord.daemon.join import _joining_changes
+from croncord.daemon.setup import cluster_init
+from croncord.daemon.setup.host import HostSetup
+from croncord.daemon.setup.join import _joining_changes
 from croncord.errors import ConfigError, Unauthenticated
 from croncord.protocol.join import JoinAnswer, JoinRequest, ca_fingerprint
 from croncord.raft.invitation import Invitations, JoinCall, pinned_ca

@@ -3,7 +3,7 @@
 import pytest
 from builders import Cluster
 
-from croncord.daemon.only_here import OnlyHere
+from croncord.daemon.sole_copies import OnlyHere
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Unreachable
 from croncord.protocol.ports import LogKey, LogStatus

@@ -8,9 +8,9 @@ from system_service import SERVICE_USER, install_service, needs_root, owners
 
 from croncord.__main__ import main
 from croncord.config.node_identity import NodeIdentity
-from croncord.daemon import recover
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.ownership import acting_as
+from croncord.daemon.recovery import recover
+from croncord.daemon.setup.ownership import acting_as
 
 
 def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, monkeypatch, capsys):

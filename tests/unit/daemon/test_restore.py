@@ -18,10 +18,10 @@ from system_service import SERVICE_USER, install_service, needs_root, owners
 from croncord.__main__ import main
 from croncord.cli.cluster import commands as cluster
 from croncord.cli.parser import Parser
-from croncord.daemon import stopped_node
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.rejoining import join_token_commands
-from croncord.daemon.unpack import check_backup
+from croncord.daemon.recovery.rejoining import join_token_commands
+from croncord.daemon.recovery.unpack import check_backup
+from croncord.daemon.setup import stopped_node
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node

@@ -8,7 +8,7 @@ import uuid
 import pytest
 from notify_socket import NotifySocket
 
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -11,7 +11,7 @@ import jinja2
 import pytest
 
 from croncord.__main__ import main
-from croncord.daemon.service_unit import (
+from croncord.daemon.setup.service_unit import (
     ENVIRONMENT_FILE,
     environment_file_text,
     network_environment,

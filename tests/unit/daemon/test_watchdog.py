@@ -7,7 +7,7 @@ import pytest
 from notify_socket import NotifySocket
 
 from croncord.clock import ManualClock
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 
 

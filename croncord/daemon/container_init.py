@@ -11,7 +11,7 @@ from typing import Final
 
 from croncord.cli.errors import report
 from croncord.cli.output import note
-from croncord.daemon.service_unit import WRONG_SETTINGS
+from croncord.daemon.setup.service_unit import WRONG_SETTINGS
 from croncord.errors import ConfigError, NodeRemoved
 
 PASSED_ON: Final = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1}

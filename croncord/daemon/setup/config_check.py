@@ -14,8 +14,8 @@ from croncord.config.settings import Settings, check_worker, read_secret
 from croncord.daemon.auto_tls import certificate_hosts, load_ca
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir, cluster_secret
-from croncord.daemon.ownership import acting_as, check_access, other_service_user
 from croncord.daemon.renewal import node_tls
+from croncord.daemon.setup.ownership import acting_as, check_access, other_service_user
 from croncord.errors import ConfigError, CronCordError
 from croncord.features.sso.oidc import OidcProvider
 from croncord.net.addresses import split_address

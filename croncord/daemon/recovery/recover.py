@@ -16,12 +16,12 @@ from croncord.cli.output import say
 from croncord.cli.parser import Nouns
 from croncord.config.node_identity import KnownPlace
 from croncord.config.settings import Settings, load_settings
-from croncord.daemon.cluster_init import add_init
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.ownership import checked_place_of
-from croncord.daemon.restore import add_restore
-from croncord.daemon.stopped_node import CONFIG_HELP, config_file, editing
-from croncord.daemon.survivors import check_majority_is_lost, look_for
+from croncord.daemon.recovery.restore import add_restore
+from croncord.daemon.recovery.survivors import check_majority_is_lost, look_for
+from croncord.daemon.setup.cluster_init import add_init
+from croncord.daemon.setup.ownership import checked_place_of
+from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.errors import Conflict
 from croncord.raft.membership import last_entry, stand_alone, voters_of
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from croncord.daemon.service_manager import ServiceManager
+from croncord.daemon.sd_notify import ServiceManager
 from croncord.errors import StoreError
 from croncord.node.process.temp_dirs import usable_temp_dirs
 from croncord.storage.disk_reserve import NODE_BYTES, Reserve, free_bytes

@@ -8,9 +8,9 @@ from typing import Final
 
 from croncord.cli.output import note
 from croncord.cli.own_service import own_service, unit_properties
-from croncord.daemon import service_unit
 from croncord.daemon.data_dir import write_private
-from croncord.daemon.ownership import owner_of, unit_user
+from croncord.daemon.setup import service_unit
+from croncord.daemon.setup.ownership import owner_of, unit_user
 from croncord.errors import ConfigError, CronCordError, NotReady
 
 UNIT_FILE: Final = Path("/etc/systemd/system/croncord.service")

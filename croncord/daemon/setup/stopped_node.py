@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.daemon.bootstrap import prepare_data_dir
-from croncord.daemon.ownership import acting_as, check_access, owner_of, service_user
+from croncord.daemon.setup.ownership import acting_as, check_access, owner_of, service_user
 
 SERVICE_CONFIG: Final = Path("/etc/croncord/croncord.toml")
 CONFIG_HELP: Final = (

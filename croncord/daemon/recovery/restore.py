@@ -24,10 +24,10 @@ from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import RESTORING, DataDir
-from croncord.daemon.ownership import checked_place_of, service_user
-from croncord.daemon.rejoining import join_token_commands, own_settings
-from croncord.daemon.stopped_node import CONFIG_HELP, config_file, editing
-from croncord.daemon.unpack import Unpacking, check_backup, clean, open_backup, used_parts
+from croncord.daemon.recovery.rejoining import join_token_commands, own_settings
+from croncord.daemon.recovery.unpack import Unpacking, check_backup, clean, open_backup, used_parts
+from croncord.daemon.setup.ownership import checked_place_of, service_user
+from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node

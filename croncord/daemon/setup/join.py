@@ -19,15 +19,15 @@ from croncord.clock import SystemClock
 from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.cluster_entry import ask_to_join, store_answer
 from croncord.daemon.data_dir import ClusterRecord
-from croncord.daemon.host_setup import (
+from croncord.daemon.joining import cluster_id_at
+from croncord.daemon.renewal import node_tls
+from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
     Changes,
     HostSetup,
     add_setup_options,
     tls_kind,
 )
-from croncord.daemon.joining import cluster_id_at
-from croncord.daemon.renewal import node_tls
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, Conflict, CronCordError, NodeRemoved, Unreachable
 from croncord.net.addresses import HTTP_PORT, with_scheme

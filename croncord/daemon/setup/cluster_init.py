@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from croncord.cli.parser import Verbs
 from croncord.client.wire import path_of
 from croncord.config.settings import Settings, read_secret
-from croncord.daemon.host_setup import (
+from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
     Changes,
     HostSetup,

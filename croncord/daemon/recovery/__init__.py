@@ -1,0 +1,1 @@
+"""Disaster recovery: `cluster recover` and `cluster restore`."""

@@ -1,0 +1,1 @@
+"""Host setup: `cluster init`, `join`, the systemd unit and the configuration check."""
