@@ -15,7 +15,7 @@ from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 
 from croncord.errors import CronCordError, DuplicateMember, StoreError
 from croncord.metrics import Family
-from croncord.raft.bell import Bell
+from croncord.raft.disk_retry import DiskPatience
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import founding_entry, voter
 from croncord.raft.engine.proposals import Proposal, Sequel
@@ -24,8 +24,8 @@ from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.loop_watch import LoopWatch
 from croncord.raft.metrics import stall_transfers, storage_figures
-from croncord.raft.patience import DiskPatience
 from croncord.raft.snapshotfile import SnapshotFiles
+from croncord.raft.wakeup import Bell
 from croncord.raft.wire.transport import WireTransport
 from croncord.state.commands import TriggerRun, decode_command
 from croncord.state.envelope import unseal

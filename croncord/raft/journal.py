@@ -26,8 +26,8 @@ import msgspec
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import StoreError
+from croncord.raft.disk_retry import DiskPatience
 from croncord.raft.entrylog import Entry, EntryLog
-from croncord.raft.patience import DiskPatience
 from croncord.raft.tail import GENERATION_BYTES, DamagedTail, Tail
 from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, is_full, next_step
 

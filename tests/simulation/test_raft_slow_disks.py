@@ -6,8 +6,8 @@ import pytest
 from raft_stage import elect, settle, world_of
 
 from croncord.raft.engine import Engine
+from croncord.raft.engine.leader_election import RETRY
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, FOLLOWER, LEADER
-from croncord.raft.engine.votes import RETRY
 
 PATIENCE_FLUSHES, PATIENCE_SECONDS = 12, 15
 

@@ -12,8 +12,8 @@ import msgspec
 from pysyncobj.node import Node
 
 from croncord.raft.engine.append import Append
+from croncord.raft.engine.leader_election import Votes
 from croncord.raft.engine.pysyncobj_base import LEADER, MEMBERSHIP, Message, PySyncObjBase
-from croncord.raft.engine.votes import Votes
 from croncord.raft.entrylog import EntryLog
 
 _decode = msgspec.json.Decoder().decode

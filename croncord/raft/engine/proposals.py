@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pysyncobj.node import Node
 
-from croncord.raft.engine.handover import HandOver
+from croncord.raft.engine.leadership_transfer import HandOver
 from croncord.raft.engine.pysyncobj_base import LEADER, REGULAR, Errand, Message, PySyncObjBase
 from croncord.state.envelope import request_id_of
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from pysyncobj.node import Node
 
+from croncord.raft.engine.leader_election import Votes
 from croncord.raft.engine.pysyncobj_base import LEADER, Message
 from croncord.raft.engine.transfer import Transfer
-from croncord.raft.engine.votes import Votes
 
 STALL_TIMEOUTS: Final = 1.5
 RETRY_TIMEOUTS: Final = 1.5

@@ -4,7 +4,7 @@ import select
 
 import pytest
 
-from croncord.raft.bell import Bell
+from croncord.raft.wakeup import Bell
 
 
 @pytest.fixture

@@ -10,10 +10,10 @@ import lmdb
 import pytest
 
 from croncord.errors import StoreError
+from croncord.raft import disk_retry as patience
 from croncord.raft import journal as journals
-from croncord.raft import patience
+from croncord.raft.disk_retry import DiskPatience
 from croncord.raft.journal import LmdbJournal
-from croncord.raft.patience import DiskPatience
 from croncord.raft.tail import TAIL_BYTES
 
 
