@@ -26,7 +26,7 @@ ABREAST := -n $$(nproc) --dist loadfile --no-loadscope-reorder
 ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 
 # Units that start no process.
-QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service notify crontab importing))
+QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
         pages slow soaks test-containers chromium browser-tools wheel wheelhouse deb rpm clean help

@@ -88,7 +88,7 @@ echo "The node ran its jobs and stopped."
 
 unset "${!CRONCORD_@}"
 venv/bin/pytest -q -m '' -p no:cacheprovider --basetemp="$work/tests" \
-  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/test_outgoing.py" | tee results
+  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py" | tee results
 if grep -qE '[0-9]+ skipped' results; then
   fail "a test was skipped"
 fi

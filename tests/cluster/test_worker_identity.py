@@ -42,7 +42,7 @@ FOR_MEMBERS = """
     POST logs/held | POST logs/deleted | POST logs/whole
 """
 OWN_TESTS = {
-    ("POST", "/internal/v1/worker"): "tests/unit/node/test_worker_rights.py",
+    ("POST", "/internal/v1/worker"): "tests/unit/node/worker/test_worker_rights.py",
     ("POST", "/internal/v1/join"): "test_a_stolen_disk_admits_no_other_node",
 }
 

@@ -1,46 +1,64 @@
-"""Runs a script in a release whose modules had other names: `under_old_names.py SCRIPT …`."""
+"""Runs a test script with an earlier release, whose modules differ: `under_old_names.py SCRIPT …`.
 
+`from croncord.a.b import name` takes the name from wherever that release defines it.
+"""
+
+import builtins
 import importlib
+import re
 import runpy
 import sys
-from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec, PathFinder
+from functools import cache
 from pathlib import Path
-from types import ModuleType
+from types import SimpleNamespace
 
-HOMES = {
-    "croncord.domain.model": "croncord.model croncord.saved_views croncord.drills",
-    "croncord.domain.run": "croncord.model",
-    "croncord.domain.notification_text": "croncord.notice_text",
-    "croncord.domain.": "croncord.",
-    "croncord.state.": "croncord.raft.",
+import croncord
+
+PACKAGE = Path(croncord.__file__).parent
+AMBIGUOUS = {
+    "ENDPOINTS": "croncord.web.api.table",
+    "describe": "croncord.web.api.openapi",
 }
-"""Where a module was, the first that fits. Asked only for those that the release does not have."""
+"""The module for each name that several modules of a release define."""
+_DEFINITION = re.compile(r"^(?:class |def |async def )(\w+)|^(\w+) *[:=]", re.MULTILINE)
+_import = builtins.__import__
 
 
-class OldNames(MetaPathFinder, Loader):
-    def find_spec(self, name, path, target=None):  # noqa: ARG002 - as importlib calls it
-        is_package = f"{name}." in HOMES
-        if not is_package and not any(name.startswith(home) for home in HOMES):
-            return None
-        return ModuleSpec(name, self, is_package=is_package)
+@cache
+def modules_by_name():
+    """Return the modules that define each name; a module counts as defining its own dotted name."""
+    found = {}
+    for path in PACKAGE.rglob("*.py"):
+        module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
+        module = module.removesuffix(".__init__")
+        found[module] = {module}
+        for groups in _DEFINITION.findall(path.read_text()):
+            found.setdefault("".join(groups), set()).add(module)
+    return found
 
-    def create_module(self, spec):
-        if f"{spec.name}." in HOMES:
-            return ModuleType(spec.name)
-        home = next(home for home in HOMES if spec.name.startswith(home))
-        module = ModuleType(spec.name)
-        for old in (HOMES[home] + spec.name.removeprefix(home)).split():
-            module.__dict__.update(vars(importlib.import_module(old)))
-        return module
 
-    def exec_module(self, module):
-        """It ran under its own name."""
+def find(module, name):
+    # Look at the files first: `pip install -e` would supply a missing module from the checkout.
+    known = modules_by_name()
+    if f"{module}.{name}" in known:
+        return importlib.import_module(f"{module}.{name}")
+    if module not in known or not hasattr(importlib.import_module(module), name):
+        homes = {AMBIGUOUS[name]} if name in AMBIGUOUS else known.get(name, ())
+        if len(homes) != 1:
+            raise ImportError(f"this release defines {name} in {sorted(homes) or 'no module'}")
+        (module,) = homes
+    return getattr(importlib.import_module(module), name)
+
+
+def import_from_release(module, importer=None, local=None, fromlist=(), level=0):
+    is_release = (importer or {}).get("__name__", "").partition(".")[0] == "croncord"
+    if is_release or not fromlist or not module.startswith("croncord."):
+        return _import(module, importer, local, fromlist, level)
+    return SimpleNamespace(**{name: find(module, name) for name in fromlist})
 
 
 if __name__ == "__main__":
-    # Before what pip puts there for `pip install -e`: that would find today's modules.
-    sys.meta_path.insert(sys.meta_path.index(PathFinder) + 1, OldNames())
+    builtins.__import__ = import_from_release
     del sys.argv[0]
     sys.path.insert(0, str(Path(sys.argv[0]).parent))
     runpy.run_path(sys.argv[0], run_name="__main__")

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-ROLE = Path(__file__).parents[2] / "deploy/ansible/roles/croncord"
+ROLE = Path(__file__).parents[3] / "deploy/ansible/roles/croncord"
 
 
 def load(path):

@@ -15,7 +15,7 @@ from croncord.errors import Invalid
 from croncord.features.imports.service import JOBS_MAX, ImportWish
 from croncord.service.auth.rbac import Caller
 
-CRONICLE = Path(__file__).parents[2] / "data" / "import" / "cronicle.txt"
+CRONICLE = Path(__file__).parents[3] / "data" / "import" / "cronicle.txt"
 CRONTAB = """\
 MAILTO=ops@example.com
 30 2 * * * /opt/app/backup.sh --full

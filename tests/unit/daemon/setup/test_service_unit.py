@@ -18,7 +18,7 @@ from croncord.daemon.setup.service_unit import (
     unit_of,
 )
 
-ROLE = Path(__file__).parents[3] / "deploy/ansible/roles/croncord/templates/croncord.service.j2"
+ROLE = Path(__file__).parents[4] / "deploy/ansible/roles/croncord/templates/croncord.service.j2"
 OWN = {"ExecStart", "User", "WorkingDirectory", "LimitNOFILE"}
 """What differs with who makes the unit."""
 

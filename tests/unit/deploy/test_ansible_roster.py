@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 FILTER = (
-    Path(__file__).parents[2] / "deploy/ansible/roles/croncord/filter_plugins/croncord_roster.py"
+    Path(__file__).parents[3] / "deploy/ansible/roles/croncord/filter_plugins/croncord_roster.py"
 )
 
 

@@ -3,11 +3,33 @@ import threading
 
 import pytest
 from aiohttp import web
-from sample_services import ADMIN_TOKEN, Office
+from page_visitor import visiting
+from sample_services import ADMIN_TOKEN, Office, fast_directory
 from waiting import HANG_SECONDS
+from web_clients import door_to
 
 from croncord.__main__ import main
 from croncord.web.app import create_app
+
+
+@pytest.fixture
+async def office():
+    with fast_directory() as path:
+        office = await Office.open(path)
+        yield office
+        await office.close()
+
+
+@pytest.fixture
+async def door(office):
+    async with door_to(office) as door:
+        yield door
+
+
+@pytest.fixture
+async def visitor(office):
+    async with visiting(office) as visitor:
+        yield visitor
 
 
 class Backstage:

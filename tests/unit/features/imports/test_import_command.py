@@ -7,7 +7,7 @@ import pytest
 
 from croncord.__main__ import main
 
-FILES = Path(__file__).parents[2] / "data" / "import"
+FILES = Path(__file__).parents[3] / "data" / "import"
 CRONICLE, DKRON = str(FILES / "cronicle.txt"), str(FILES / "dkron.json")
 
 

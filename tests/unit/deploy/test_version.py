@@ -11,7 +11,7 @@ from packaging.version import Version
 
 import croncord
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 RELEASED = Version("0.1.0")
 
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 RULES = yaml.safe_load((ROOT / "docs" / "prometheus" / "alerts.yml").read_text())
 DASHBOARD = json.loads((ROOT / "docs" / "prometheus" / "dashboard.json").read_text())
 ALERTS = [rule for group in RULES["groups"] for rule in group["rules"]]

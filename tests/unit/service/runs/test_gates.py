@@ -13,7 +13,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.state.commands import ConcludeRuns, Conclusion
 
-MANUAL = Path(__file__).parents[3] / "docs" / "concurrency.md"
+MANUAL = Path(__file__).parents[4] / "docs" / "concurrency.md"
 DUE = NOON + timedelta(minutes=10)
 DAILY = f"{DUE.minute} {DUE.hour} * * *"
 
