@@ -1,4 +1,4 @@
-"""CronCord: a cron for a fleet of machines, with no master to lose."""
+"""CronCord: a distributed, highly available cron scheduler."""
 
 __version__ = "0.4.0.dev0"
-"""The release on the way; each build gets a number of its own instead (setup.py)."""
+"""The next release. setup.py replaces it with a unique version for each build."""

@@ -1,4 +1,4 @@
-"""Entry point of the `croncord` command: the nouns of the command line, and those of a node."""
+"""Entry point of the `croncord` command: client subcommands and node subcommands."""
 
 import sys
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from croncord.cli.main import Noun, run_command
 from croncord.errors import ConfigError
 
 RUNS_NODES = find_spec("fcntl") is not None
-"""Windows has no such module: there the commands speak with nodes elsewhere."""
+"""False on Windows, which has no `fcntl`. Only the client subcommands work there."""
 NODE_NOUNS = {
     "join": Noun("croncord.daemon.setup.join", "add this host to a cluster and start the service"),
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
@@ -23,7 +23,7 @@ if RUNS_NODES:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command, that of `sys.argv` by default, and return its exit status."""
+    """Run a command (by default from `sys.argv`) and return its exit status."""
     given = sys.argv[1:] if arguments is None else arguments
     if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
         hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 cluster status"

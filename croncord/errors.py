@@ -1,28 +1,19 @@
-"""Everything that can go wrong and be told to a person.
+"""The hierarchy of user-facing errors, with their HTTP statuses.
 
-    CronCordError
-    ├── Invalid            422  a value is wrong; names each field
-    │   └── ScheduleError  422  a schedule or time zone is wrong
-    ├── Malformed          400  the request cannot be read at all
-    ├── Unauthenticated    401  nobody is signed in
-    ├── Forbidden          403  signed in, but the role is too small
-    ├── NotFound           404
-    ├── Conflict           409  the name is taken, or the thing is in the wrong state
-    │   └── VersionChanged 412  somebody saved another version meanwhile
-    ├── TooLarge           413
-    ├── NoLeader           503  no majority: nothing can be changed now
-    ├── NotReady           503  this node has not caught up, or is still deciding what was due
-    ├── OutcomeUnknown     504  sent, not confirmed; repeating it with the same key is safe
-    ├── Unreachable        -    no node answered (command line)
-    ├── StoreError         500  the disk refused, or what it holds is damaged
-    └── ConfigError        -    the program was started with wrong settings
-        ├── StartBlocked   -    the cause may end without a change to the settings
-        ├── NodeRemoved    -    the disk is that of a node that was removed
-        └── DuplicateMember     another process runs as this member, on a copy of its data
+- Invalid (422): invalid field values; subclass ScheduleError
+- Malformed (400): the request cannot be parsed
+- Unauthenticated (401), Forbidden (403), NotFound (404), TooLarge (413)
+- Conflict (409): name in use or wrong state; subclass VersionChanged (412)
+- NoLeader (503): no quorum, so changes are impossible
+- NotReady (503): this node is catching up, or is still deciding which runs were due
+- OutcomeUnknown (504): not confirmed; a retry with the same idempotency key is safe
+- Unreachable: no node responded (CLI)
+- StoreError (500): disk failure or corrupt data
+- ConfigError: invalid settings; subclasses StartBlocked, NodeRemoved and DuplicateMember
 
-Each error carries an HTTP status, an exit code for the command line, and a hint: the next step.
-`croncord.web.errors` is the one place that turns them into answers, `croncord.cli.errors` the one
-that turns them into exit codes.
+Each error has an HTTP status, a CLI exit code and a hint with the next step. Only
+`croncord.web.errors` converts errors to responses, and only `croncord.cli.errors` converts them to
+exit codes.
 """
 
 from collections.abc import Sequence
@@ -39,10 +30,10 @@ class FieldError(msgspec.Struct, frozen=True):
 
 
 class CronCordError(Exception):
-    """Base of all errors meant for people; `hint` says what to do next."""
+    """Base class of user-facing errors. `hint` gives the next step."""
 
     kind: ClassVar[str]
-    """Names the problem to programs, for ever: `urn:croncord:problem:KIND`."""
+    """Stable identifier for programs: `urn:croncord:problem:KIND`."""
     status: ClassVar[int] = 500
     title: ClassVar[str] = "Internal error"
     exit_code: ClassVar[int] = 1
@@ -54,7 +45,7 @@ class CronCordError(Exception):
 
 
 class Invalid(CronCordError):
-    """One or more fields hold a value that cannot be accepted. Nothing was changed."""
+    """One or more fields have invalid values. Nothing was changed."""
 
     kind = "invalid"
     status = 422
@@ -67,7 +58,7 @@ class Invalid(CronCordError):
 
 
 class ScheduleError(Invalid):
-    """A schedule expression or time zone cannot be understood, or never fires."""
+    """A schedule expression or time zone is invalid, or the schedule never fires."""
 
     kind = "schedule-error"
 
@@ -76,7 +67,7 @@ class ScheduleError(Invalid):
 
 
 class Malformed(CronCordError):
-    """The request is not readable: broken JSON, a bad header, an impossible number."""
+    """The request cannot be parsed: invalid JSON, header or number."""
 
     kind = "malformed"
     status = 400
@@ -85,7 +76,7 @@ class Malformed(CronCordError):
 
 
 class Unauthenticated(CronCordError):
-    """The caller did not say who they are, or the token is unknown."""
+    """The credentials are missing or invalid."""
 
     kind = "unauthenticated"
     status = 401
@@ -94,7 +85,7 @@ class Unauthenticated(CronCordError):
 
 
 class Forbidden(CronCordError):
-    """The caller is known but may not do this."""
+    """The caller is authenticated but lacks permission."""
 
     kind = "forbidden"
     status = 403
@@ -103,7 +94,7 @@ class Forbidden(CronCordError):
 
 
 class NotFound(CronCordError):
-    """No job, run, node or page of that name."""
+    """The job, run, node or page does not exist."""
 
     kind = "not-found"
     status = 404
@@ -112,7 +103,7 @@ class NotFound(CronCordError):
 
 
 class Conflict(CronCordError):
-    """The name is taken, or the thing is in a state that does not allow this."""
+    """The name is in use, or the resource's state does not allow the operation."""
 
     kind = "conflict"
     status = 409
@@ -121,7 +112,7 @@ class Conflict(CronCordError):
 
 
 class VersionChanged(Conflict):
-    """The job was saved by somebody else since it was read."""
+    """Another version of the job was saved since the caller read it."""
 
     kind = "version-changed"
     status = 412
@@ -129,7 +120,7 @@ class VersionChanged(Conflict):
 
 
 class TooLarge(CronCordError):
-    """The body is larger than the limit that the message names."""
+    """The request body exceeds the size limit."""
 
     kind = "too-large"
     status = 413
@@ -138,7 +129,7 @@ class TooLarge(CronCordError):
 
 
 class NoLeader(CronCordError):
-    """No majority of the nodes can be reached, so nothing can be agreed."""
+    """There is no quorum, so nothing can be committed."""
 
     kind = "no-leader"
     status = 503
@@ -147,11 +138,11 @@ class NoLeader(CronCordError):
 
 
 class LeaderChanged(NoLeader):
-    """What was to be agreed while this node led was not, and never will be: look again, then repeat it."""
+    """Leadership changed, so the command will never be committed. Re-read the state and retry."""
 
 
 class NotReady(CronCordError):
-    """This node cannot answer yet: it is starting, catching up or shutting down."""
+    """This node is starting, catching up or shutting down."""
 
     kind = "not-ready"
     status = 503
@@ -169,7 +160,7 @@ class OutcomeUnknown(CronCordError):
 
 
 class Unreachable(CronCordError):
-    """No node of the cluster answered."""
+    """No node of the cluster responded."""
 
     kind = "unreachable"
     status = 503
@@ -185,7 +176,7 @@ class StoreError(CronCordError):
 
 
 class ConfigError(CronCordError):
-    """The settings contradict each other or are impossible."""
+    """The settings are invalid or conflict with each other."""
 
     kind = "config-error"
     title = "Invalid configuration"
@@ -200,7 +191,7 @@ class StartBlocked(ConfigError):
 
 
 class NodeRemoved(ConfigError):
-    """This node was removed from its cluster, and its disk can never take part again."""
+    """This node was removed from its cluster, and its data directory cannot rejoin."""
 
     kind = "node-removed"
     title = "Node removed"
@@ -216,7 +207,7 @@ class DuplicateMember(ConfigError):
 
     @classmethod
     def of(cls, name: str, address: str) -> "DuplicateMember":
-        """Return the error for the node whose other process has that Raft address."""
+        """Build the error. `address` is the Raft address of the other process."""
         return cls(
             f"another process is running as node {name} (Raft address {address}) on a copy of the "
             "same data directory, so this process has stopped",

@@ -1,8 +1,8 @@
-"""Figures about this node, as Prometheus reads them: samples, families, histograms. Pure.
+"""Prometheus metrics: samples, families, histograms and the text format (version 0.0.4).
 
-The text format is that of Prometheus' "Exposition formats", version 0.0.4. Units are base units
-(seconds, bytes, ratios); what only grows ends in `_total`. The lines are ours and not prometheus-client's:
-scripts grep them (`croncord_has_leader 1`), and it writes `1.0` and orders labels its own way.
+Metrics use base units (seconds, bytes, ratios), and counters end in `_total`. prometheus-client is
+not used because scripts grep these lines (`croncord_has_leader 1`), and it writes `1.0` and
+reorders labels.
 """
 
 from bisect import bisect_left
@@ -16,7 +16,7 @@ Labels = Mapping[str, str]
 
 @dataclass(frozen=True)
 class Sample:
-    """A value with its labels; `suffix` is what a histogram's lines add to the family's name."""
+    """A value with its labels. `suffix` extends the family name in a histogram."""
 
     value: float
     labels: Labels
@@ -25,7 +25,7 @@ class Sample:
 
 @dataclass(frozen=True)
 class Family:
-    """All samples of one name."""
+    """All samples of one metric."""
 
     name: str
     kind: Kind
@@ -34,49 +34,45 @@ class Family:
 
 
 Measure = Callable[[], Iterable[Family]]
-"""What a part of the node offers to `/metrics`, measured when somebody asks."""
+"""A collector, called on each request to `/metrics`."""
 
 
 def gauge(name: str, about: str, value: float, labels: Labels | None = None) -> Family:
-    """Return a family with one sample that may go up and down."""
     return Family(name, "gauge", about, [Sample(value, labels or {})])
 
 
 def gauges(name: str, about: str, samples: Iterable[tuple[Labels, float | None]]) -> Family:
-    """Return a family with one sample for each of the labels; what is not known is left out."""
+    """Return a gauge with one sample per label set, omitting None values."""
     known = [Sample(value, labels) for labels, value in samples if value is not None]
     return Family(name, "gauge", about, known)
 
 
 def counter(name: str, about: str, samples: Iterable[tuple[Labels, float]]) -> Family:
-    """Return a family of counters."""
     return Family(name, "counter", about, [Sample(value, labels) for labels, value in samples])
 
 
 SECONDS: Final = (0.001, 0.005, 0.02, 0.1, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 300.0, 1800.0)
-"""Upper bounds of buckets for how late something was."""
+"""Bucket bounds for delays."""
 DURATIONS: Final = (0.1, 1.0, 5.0, 30.0, 60.0, 300.0, 900.0, 3600.0, 14400.0, 86400.0)
-"""Upper bounds of buckets for how long runs take."""
+"""Bucket bounds for run durations."""
 DISK_SECONDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0)
-"""Upper bounds of buckets for one flush of a disk."""
+"""Bucket bounds for disk sync durations."""
 
 
 class Histogram:
-    """Counts values by upper bound. One thread observes; others may read meanwhile."""
+    """A histogram for one writer thread and any number of readers."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
-        """Take the upper bounds, rising; what is above the last one is counted too."""
+        """Take the upper bounds in ascending order. The +Inf bucket is implicit."""
         self._bounds = tuple(bounds)
         self._counts = [0] * (len(self._bounds) + 1)
         self._sum = 0.0
 
     def observe(self, value: float) -> None:
-        """Count a value."""
         self._counts[bisect_left(self._bounds, value)] += 1
         self._sum += value
 
     def family(self, name: str, about: str) -> Family:
-        """Return what was counted so far."""
         return Family(name, "histogram", about, list(self._samples()))
 
     def _samples(self) -> Iterator[Sample]:
@@ -89,7 +85,7 @@ class Histogram:
 
 
 def exposition(families: Iterable[Family]) -> Iterator[str]:
-    """Yield the lines of a page of figures."""
+    """Yield the lines of the Prometheus text format."""
     for family in families:
         about = family.about.replace("\\", r"\\").replace("\n", r"\n")
         yield f"# HELP {family.name} {about}"
@@ -105,6 +101,6 @@ def _number(value: float) -> str:
 
 
 def _escaped(text: str) -> str:
-    """Return text as it may stand between quotes; half of a surrogate pair is no text."""
+    """Escape a label value and replace lone surrogates."""
     sound = text.encode(errors="replace").decode()
     return sound.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")

@@ -1,1 +1,1 @@
-"""The door for terminals: the `croncord` command."""
+"""The `croncord` command-line interface."""

@@ -1,4 +1,4 @@
-"""From a coroutine that calls the API to the handler of a command."""
+"""Adapter from a coroutine that calls the API to a synchronous command handler."""
 
 import argparse
 import asyncio
@@ -11,11 +11,11 @@ from croncord.cli.parser import Handler
 from croncord.client.http import Client
 
 Call = Callable[[Client, argparse.Namespace], Awaitable[int | None]]
-"""A command that needs the cluster; returns the exit status, None for 0."""
+"""A command that needs the cluster. It returns the exit status, or None for 0."""
 
 
 def connected(call: Call) -> Handler:
-    """Return a handler that runs `call` with a client for the cluster that the options name."""
+    """Return a handler that runs `call` with a client for the configured cluster."""
 
     def handler(args: argparse.Namespace) -> int:
         return asyncio.run(_run(call, args))

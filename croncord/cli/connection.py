@@ -1,9 +1,9 @@
-"""Where the cluster is and what opens it: `--url`, `--token`, `--ca`, environment, a node's own files.
+"""Connection settings from `--url`, `--token`, `--ca`, the environment and the local node.
 
-A node leaves its address, its admin token and its authority in its data directory. The token is sent to
-this machine's own addresses only: whoever answers elsewhere must not get it because of a mistyped
-URL. The authority is trusted besides the system's; one that is given is trusted alone.
-Requests to this machine's node never go through a proxy.
+A node stores its URL, admin token and CA certificate in its data directory. That token is sent only
+to this host's own addresses, so that a mistyped URL cannot leak it. That CA is trusted in addition
+to the system's CAs, whereas an explicitly given CA replaces them. Requests to the local node never
+use a proxy.
 """
 
 import ipaddress
@@ -27,33 +27,32 @@ DEFAULT_URL = f"http://127.0.0.1:{HTTP_PORT}"
 
 @dataclass(frozen=True)
 class Connection:
-    """Nodes to try in turn, and the tokens for them."""
+    """The nodes to try in order, with their tokens, CAs and proxies."""
 
     urls: tuple[URL, ...]
     token: str
-    """Sent to every url; empty when none was given."""
+    """Sent to every URL; empty if none was given."""
     local_token: str = ""
-    """The admin token of this machine's node, sent to no other machine, when `token` is empty."""
+    """The local node's admin token. Used if `token` is empty, and never sent to another host."""
     tls: ssl.SSLContext | None = None
-    """Whose certificates are trusted; None for the system's authorities."""
+    """None to trust the system's CAs."""
     proxies: Mapping[URL, Proxy] = field(default_factory=dict)
     """The proxies of the nodes that are not reached directly, by origin."""
 
     def proxy_for(self, url: URL) -> Proxy | None:
-        """Return the proxy for requests to that node; None to connect directly."""
         return self.proxies.get(url.origin())
 
     def token_for(self, url: URL) -> str:
-        """Return what to send to that node; empty for nothing."""
+        """Return the token to send to that node; empty for none."""
         return self.token or (self.local_token if is_this_machine(url) else "")
 
 
 def find_connection(
     url: str | None, token: str | None, environment: Mapping[str, str], ca: str | None = None
 ) -> Connection:
-    """Return the connection that the options and the environment name.
+    """Build the connection from the options and the environment.
 
-    Raises ConfigError for an address that is none and for a file that cannot be read.
+    Raises ConfigError for an invalid URL or an unreadable file.
     """
     data_dir = local_data_dir(environment)
     local_ca = data_dir / "ca.pem"
@@ -85,7 +84,7 @@ def find_connection(
 
 
 def is_this_machine(url: URL) -> bool:
-    """Return whether the address, a number or localhost, is one of this machine's own."""
+    """Whether the URL's host is `localhost` or one of this host's IP addresses."""
     host = url.host or ""
     try:
         ipaddress.ip_address(host)
@@ -95,7 +94,7 @@ def is_this_machine(url: URL) -> bool:
 
 
 def _is_local_node(url: URL, local_url: str) -> bool:
-    """Return whether the URL has an address of this machine, or the host name in the data directory."""
+    """Whether the URL has a local IP address or the host name stored in the data directory."""
     try:
         return is_this_machine(url) or url.host == URL(local_url).host
     except ValueError:
@@ -124,7 +123,7 @@ def _trust(path: Path, *, alone: bool) -> ssl.SSLContext:
 
 
 def local_data_dir(environment: Mapping[str, str]) -> Path:
-    """Return where this machine's node keeps its data, unless its settings say otherwise."""
+    """Return the local node's presumed data directory. Its configuration file is not read."""
     return Path(environment.get("CRONCORD_DATA_DIR") or default_data_dir(environment))
 
 
@@ -147,11 +146,11 @@ def _read_token(path: Path) -> str:
 
 
 def _left(path: Path) -> str:
-    """Read what this machine's node left there, if there is one and it may be read."""
+    """Read a file of the local node; empty if it is missing or unreadable."""
     try:
         return path.read_text("utf-8").strip()
     except OSError:
-        return ""  # no node here, or another user's: the answer to the call will say what to do
+        return ""  # no local node, or another user's; the API error will give a hint
 
 
 def _check_token(token: str) -> str:

@@ -1,4 +1,4 @@
-"""The one place that turns an error into what a person reads and an exit status."""
+"""Conversion of errors to CLI messages and exit statuses."""
 
 import sys
 
@@ -11,10 +11,10 @@ BROKEN_PIPE = 141
 
 
 def report(error: CronCordError) -> int:
-    """Print the error and its hint on standard error; returns the exit status.
+    """Print the error and its hint to standard error, and return the exit status.
 
-    0 done · 1 the thing asked for failed · 2 usage or configuration · 3 no node or no leader ·
-    4 denied · 5 not found · 6 conflict.
+    The statuses are 0 success, 1 operation failed, 2 usage or configuration, 3 no node or no
+    leader, 4 denied, 5 not found and 6 conflict.
     """
     label = paint("error:", "red", sys.stderr)
     if isinstance(error, Invalid) and len(error.errors) > 1:

@@ -1,4 +1,4 @@
-"""Facts of the API in words for a person: times, durations, sizes, states. Pure."""
+"""Human-readable formatting of API values: times, durations, sizes and table cells."""
 
 import itertools
 import unicodedata
@@ -12,7 +12,6 @@ _COARSE = 3
 
 
 def parse_instant(text: str | None) -> datetime | None:
-    """Read a time of the API; None stays None."""
     return datetime.fromisoformat(text).astimezone(UTC) if text else None
 
 
@@ -28,7 +27,7 @@ def relative(text: str | None, now: datetime) -> str:
 
 
 def span(seconds: float) -> str:
-    """Return a length of time in one unit, in two where one would be coarse: `1 h 30 min`."""
+    """Format a duration in one unit, or in two if one is too coarse: `1 h 30 min`."""
     whole = round(seconds)
     for (size, unit), (smaller, smaller_unit) in itertools.pairwise(_STEPS):
         if whole >= _COARSE * size:
@@ -41,7 +40,7 @@ def span(seconds: float) -> str:
 
 
 def took(milliseconds: int | None) -> str:
-    """Return how long something took: `740 ms`, `3.2 s`, `2 min 5 s`."""
+    """Format an elapsed time: `740 ms`, `3.2 s`, `2 min 5 s`."""
     if milliseconds is None:
         return "-"
     if milliseconds < 1000:
@@ -52,7 +51,7 @@ def took(milliseconds: int | None) -> str:
 
 
 def absolute(text: str | None, now: datetime) -> str:
-    """Return the time in UTC to the second with how far away it is."""
+    """Format a time in UTC to the second, followed by the relative time."""
     moment = parse_instant(text)
     if moment is None:
         return "-"
@@ -60,7 +59,7 @@ def absolute(text: str | None, now: datetime) -> str:
 
 
 def size(count: int | None) -> str:
-    """Return a number of bytes: `312 B`, `4.1 kB`, `16.0 MB`; units of 1000."""
+    """Format a byte count in decimal units: `312 B`, `4.1 kB`, `16.0 MB`."""
     if count is None:
         return "-"
     amount = float(count)
@@ -77,10 +76,7 @@ def plural(count: int, noun: str) -> str:
 
 
 def cell(value: Any) -> str:
-    """Return any value of the API as one printable line.
-
-    Characters that a terminal would obey, and marks that turn text around, are written as escapes.
-    """
+    """Format any API value as one line, escaping control and bidirectional characters."""
     if value is None or value in ("", [], {}):
         return "-"
     if isinstance(value, bool):
@@ -96,20 +92,20 @@ _CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
 
 
 def upstream(job: dict[str, Any]) -> str:
-    """Name the jobs that start a job: `extract succeeds or cleanup fails`; empty for none."""
+    """Describe a job's dependencies: `extract succeeds or cleanup fails`; empty for none."""
     named = (f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"])
     return printable((" and " if job.get("after_mode") == "all" else " or ").join(named))
 
 
 def width(text: str) -> int:
-    """Return how many terminal columns `text` takes; wide characters take two, marks none."""
+    """Return the width in terminal columns: two for a wide character, none for a combining one."""
     if text.isascii():
         return len(text)
     return sum(_columns(c) for c in text)
 
 
 def clip(text: str, columns: int) -> str:
-    """Return `text` cut to that many terminal columns, with `…` where something is missing."""
+    """Truncate the text to that many terminal columns, ending with `…` if it was cut."""
     if width(text) <= columns:
         return text
     kept, used = "", 0

@@ -1,7 +1,7 @@
-"""`croncord NOUN VERB`: finds the noun's module, lets it read its arguments, runs the command.
+"""Dispatch of `croncord NOUN VERB` to the module that implements the command.
 
-Only the module of the noun asked for is imported, so that each command starts as fast as it can.
-The nouns that run a node are above this floor; `croncord.__main__` adds them.
+Only the requested noun's module is imported, to keep startup fast. The nouns that run a node belong
+to a higher layer, and `croncord.__main__` adds them.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from croncord.errors import ConfigError, CronCordError
 
 
 class Noun(NamedTuple):
-    """A noun of the command line: the module whose `add_parser` adds it, and what it is about."""
+    """A top-level command: the module with its `add_parser`, and its help text."""
 
     module: str
     about: str
@@ -72,7 +72,7 @@ NOUNS: Nouns = {
 
 
 def root_parser(nouns: Nouns) -> Parser:
-    """Return the parser of what stands before the noun."""
+    """Return the parser of the global options that precede the noun."""
     listed = "\n".join(f"  {name:<14}{noun.about}" for name, noun in nouns.items())
     parser = Parser(
         prog="croncord",
@@ -87,7 +87,7 @@ def root_parser(nouns: Nouns) -> Parser:
 
 
 def noun_parser(noun: Noun) -> Parser:
-    """Return the parser of one noun and everything below it."""
+    """Return the parser of one noun and its subcommands."""
     parser = Parser(prog="croncord")
     importlib.import_module(noun.module).add_parser(parser.add_subparsers(dest="noun"))
     return parser
@@ -102,7 +102,7 @@ def run_command(arguments: Sequence[str], nouns: Nouns) -> int:
     except CronCordError as e:
         return report(e)
     except UnicodeEncodeError:
-        # Arguments in another encoding come as text that nothing can be sent with.
+        # Arguments in another encoding contain surrogates, which cannot be sent.
         strange = next((a for a in arguments if not a.isprintable()), "")
         return report(
             ConfigError(
@@ -113,7 +113,7 @@ def run_command(arguments: Sequence[str], nouns: Nouns) -> int:
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
-        # Who read our output has left. Nothing more can be said, not even while Python exits.
+        # The reader closed the pipe. Redirect stdout so that the flush at exit does not fail.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return BROKEN_PIPE
     return status
@@ -139,7 +139,7 @@ def _run(arguments: Sequence[str], nouns: Nouns) -> int:
 
 
 def _never_fail_to_print() -> None:
-    """Escape what the terminal's encoding cannot show, instead of failing half-way."""
+    """Escape characters that the terminal's encoding lacks, instead of raising an error."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")

@@ -25,7 +25,7 @@ def failures_check(channels: Mapping[str, Any]) -> HealthCheck | None:
 
 
 async def list_of_channels(client: Client, *, stale: bool = False) -> Any:
-    """Fetch the channel list. With `stale`, the node answers also without a leader."""
+    """Fetch the channel list. With `stale`, the node responds even without a leader."""
     return await client.get(
         path_of("notifications", "channels"), {"stale": "allow"} if stale else {}
     )

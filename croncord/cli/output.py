@@ -1,7 +1,7 @@
-"""What a command prints: lines, tables that fit the terminal, JSON.
+"""CLI output: lines, tables that fit the terminal, and JSON.
 
-Data go to standard output, everything else to standard error. Colour appears on a terminal only,
-and never when NO_COLOR is set (no-color.org).
+Data goes to standard output, and everything else to standard error. Colour is used only on a
+terminal, and never if NO_COLOR is set (no-color.org).
 """
 
 import json
@@ -36,24 +36,24 @@ _NARROWEST = 8
 
 
 def say(line: str = "") -> None:
-    """Print a line of data."""
+    """Print a line to standard output."""
     sys.stdout.write(line + "\n")
 
 
 def say_bytes(data: bytes) -> None:
-    """Print bytes exactly as they are, at once."""
+    """Write raw bytes to standard output and flush."""
     sys.stdout.flush()
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()
 
 
 def note(line: str) -> None:
-    """Tell the person something that is not data."""
+    """Print a line to standard error."""
     sys.stderr.write(line + "\n")
 
 
 def say_json(value: Any) -> None:
-    """Print a value as indented JSON; as ASCII if the terminal lacks or would obey a character."""
+    """Print indented JSON, escaped to ASCII if a character is unencodable or unprintable."""
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
     say(text if _is_safe_to_print(text) else json.dumps(json.loads(text), indent=2))
 
@@ -67,14 +67,14 @@ def _is_safe_to_print(text: str) -> bool:
 
 
 def paint(text: str, colour: str, stream: TextIO | None = None) -> str:
-    """Return `text` in that colour, or as it is where colour has no place."""
+    """Return the text in that colour, or unchanged if the stream does not use colour."""
     if not colour or not _colourful(stream or sys.stdout):
         return text
     return f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
 
 
 def state_colour(state: str) -> str:
-    """Return the colour of a state of a run, job or node; empty for none."""
+    """Return the colour of a run, job or node state; empty for none."""
     return _STATE_COLOURS.get(state, "")
 
 
@@ -84,7 +84,7 @@ def _colourful(stream: TextIO) -> bool:
 
 @dataclass(frozen=True)
 class Column:
-    """One column of a table: its heading and how a row's text in it is found."""
+    """A table column: its heading and the function that formats a row's cell."""
 
     heading: str
     text: Callable[[dict[str, Any]], str]
@@ -93,9 +93,9 @@ class Column:
 
 
 def say_table(columns: Sequence[Column], rows: Sequence[dict[str, Any]], empty: str) -> None:
-    """Print rows under aligned headings; `empty` is said, beside the data, when there are none.
+    """Print an aligned table, or `empty` to standard error if there are no rows.
 
-    On a terminal the widest columns are cut until a row fits on a line; elsewhere nothing is cut.
+    On a terminal, the widest columns are truncated until a row fits on one line.
     """
     if not rows:
         note(empty)
@@ -142,7 +142,7 @@ def _line(
 
 
 def say_facts(facts: Sequence[tuple[str, str]]) -> None:
-    """Print names and values of one thing, values aligned; a value of `-` is left out."""
+    """Print aligned name-value pairs, omitting those whose value is `-`."""
     shown = [(name, value) for name, value in facts if value != "-"]
     room = max((len(name) for name, _ in shown), default=0)
     for name, value in shown:
@@ -153,12 +153,12 @@ def say_facts(facts: Sequence[tuple[str, str]]) -> None:
 
 
 def can_ask() -> bool:
-    """Whether a person is there to answer a question."""
+    """Whether the session is interactive."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def ask(question: str) -> bool:
-    """Put a yes-or-no question to the person; anything but yes is no."""
+    """Ask a yes-or-no question. The default is no."""
     sys.stderr.write(f"{question} [y/N] ")
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in {"y", "yes"}

@@ -14,7 +14,7 @@ _LOG: Final = f"For details, run: journalctl -u {_UNIT.removesuffix('.service')}
 
 
 def own_service() -> HealthCheck | None:
-    """Return why the service does not run, from its log; None if it runs, or there is none."""
+    """Return why the service is not running; None if it runs or is not installed."""
     unit = unit_properties(
         "LoadState", "ActiveState", "Result", "InvocationID", "NRestarts", "StatusText"
     )
@@ -32,7 +32,7 @@ def own_service() -> HealthCheck | None:
         return HealthCheck("service", "bad", f"{_UNIT} is stopped", advice)
     if state == "deactivating":
         return HealthCheck("service", "bad", f"{_UNIT} is stopping", _LOG)
-    # Each start resets the result, so the cause of a restart is in the log of the start before.
+    # Each start resets the result, so the cause of a restart is in the previous start's log.
     restarts, status = unit.get("NRestarts", "0"), unit.get("StatusText")
     if restarts != "0" and not status and (error := _last_error((f"--unit={_UNIT}",))):
         return error
@@ -55,7 +55,7 @@ def _last_error(matches: Sequence[str]) -> HealthCheck | None:
 
 
 def _first_error(matches: Sequence[str]) -> str:
-    """Return the first line with the priority of an error; the others follow from it."""
+    """Return the first log line with error priority. Later ones are its consequences."""
     errors = _asked("journalctl", "--output=cat", "--priority=err", "--lines=50", *matches)
     return next(iter(errors.strip().splitlines()), "")
 
@@ -65,7 +65,7 @@ def _failure(message: str, hint: str) -> HealthCheck:
 
 
 def _asked(*command: str) -> str:
-    """Return what a program of systemd prints; nothing where there is none, or it is not told."""
+    """Return the output of a systemd tool; empty if it is missing or times out."""
     try:
         asked = subprocess.run(  # noqa: S603  # words of our own
             command,

@@ -1,4 +1,4 @@
-"""How the command tree is built: a parser that suggests, verbs with examples, argument types."""
+"""argparse helpers: a parser with suggestions, subcommands with examples, argument types."""
 
 import argparse
 import difflib
@@ -12,14 +12,14 @@ from croncord.cli.connection import DEFAULT_URL
 from croncord.text.parsing import pair_in, seconds_in, words_in
 
 Handler = Callable[[argparse.Namespace], int]
-"""What a command does: parsed arguments to exit status. Errors are raised, not returned."""
+"""A command handler: parsed arguments to exit status. Errors are raised, not returned."""
 
 T = TypeVar("T")
 P_co = TypeVar("P_co", bound=argparse.ArgumentParser, covariant=True)
 
 
 class Nouns(Protocol[P_co]):
-    """Where parsers of commands are added: what `add_subparsers` returns, which has no name."""
+    """The return type of `add_subparsers`, which has no public name."""
 
     @property
     def choices(self) -> dict[str, Any]:
@@ -33,7 +33,7 @@ Verbs = Nouns
 
 
 class Parser(argparse.ArgumentParser):
-    """An argument parser that takes no abbreviated options and says what was probably meant."""
+    """An argument parser that rejects abbreviated options and suggests corrections."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         kwargs.setdefault("formatter_class", argparse.RawDescriptionHelpFormatter)
@@ -41,7 +41,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(*args, **kwargs)
 
     def error(self, message: str) -> NoReturn:
-        """End with exit status 2: what is wrong, and the nearest thing that exists."""
+        """Print the error and the closest valid name, and exit with status 2."""
         hint = self._nearest(message) or f"Run `{self.prog} --help` for usage."
         for old in self._old_names():  # argparse lists them last, after "choose from"
             message = re.sub(rf"(\(choose from .*), '?{old}'?(?=[,)])", r"\1", message)
@@ -74,12 +74,12 @@ class Parser(argparse.ArgumentParser):
             return did_you_mean(wrong_choice[1], choices, self._old_names())
         unknown = re.search(r"unrecognized arguments:.*?(--[\w-]+)", message)
         options = self.long_options()
-        if unknown is None or unknown[1] in options:  # that of another command
+        if unknown is None or unknown[1] in options:  # an option of another command
             return ""
         return did_you_mean(unknown[1], options)
 
     def long_options(self) -> list[str]:
-        """Return the long options of this parser and of all below it."""
+        """Return the long options of this parser and all its subparsers."""
         found: list[str] = []
         for action in self._actions:
             found += [option for option in action.option_strings if option.startswith("--")]
@@ -99,7 +99,6 @@ class SingleValue(argparse.Action):
         values: Any,
         option_string: str | None = None,  # noqa: ARG002
     ) -> None:
-        """Store the value."""
         earlier = getattr(namespace, self.dest)
         if earlier not in (None, values):
             message = f"accepts only one value, but got {str(earlier)!r} and {str(values)!r}"
@@ -108,7 +107,7 @@ class SingleValue(argparse.Action):
 
 
 def did_you_mean(word: str, known: Sequence[str], renamed: Mapping[str, str] | None = None) -> str:
-    """Return a question naming the nearest known word, by its new name if it is `renamed`, or nothing."""
+    """Suggest the closest known word, by its new name if `renamed`; empty if none is close."""
     close = difflib.get_close_matches(word, known, n=1)
     return f"Did you mean `{(renamed or {}).get(close[0], close[0])}`?" if close else ""
 
@@ -119,7 +118,7 @@ def add_old_name(commands: Nouns[Any], old: str, *, of: str) -> None:
 
 
 def add_noun(nouns: Nouns[Any], name: str, about: str) -> Verbs[Any]:
-    """Add a noun such as `job`; returns where its verbs go."""
+    """Add a noun such as `job` and return its subparsers."""
     noun = nouns.add_parser(name, help=about, description=about[0].upper() + about[1:] + ".")
     verbs: Verbs[Any] = noun.add_subparsers(
         title="commands", metavar="COMMAND", dest="verb", required=True
@@ -153,7 +152,7 @@ def add_verb(
 
 
 def add_connection_options(parser: argparse.ArgumentParser, default: Any = None) -> None:
-    """Add `--url`, `--token` and `--ca`; they may stand before the noun or after the verb."""
+    """Add `--url`, `--token` and `--ca`, which may precede the noun or follow the verb."""
     group = parser.add_argument_group("connection")
     group.add_argument(
         "--url",
@@ -178,7 +177,7 @@ def add_connection_options(parser: argparse.ArgumentParser, default: Any = None)
 
 
 def option_type(read: Callable[[str], T]) -> Callable[[str], T]:
-    """Return a type for options that says what its reader says of a wrong text."""
+    """Wrap a parsing function so that argparse shows its ValueError message."""
 
     def read_option(text: str) -> T:
         try:
@@ -192,13 +191,13 @@ def option_type(read: Callable[[str], T]) -> Callable[[str], T]:
 duration = option_type(seconds_in)
 """`90`, `90s`, `5 min` or `1h30m` as whole seconds."""
 pair = option_type(pair_in)
-"""`KEY=VALUE`; the value may be empty and may hold more equals signs."""
+"""`KEY=VALUE`. The value may be empty or contain more equals signs."""
 entries = option_type(words_in)
-"""Texts with commas between them, for options that may be repeated: `action="extend"`."""
+"""A comma-separated list, for repeatable options with `action="extend"`."""
 
 
 def moment(text: str) -> str:
-    """Read an ISO 8601 time or date for whoever knows in which zone it stands; returned as it is."""
+    """Validate an ISO 8601 date or time and return it as text. The caller applies the zone."""
     try:
         datetime.fromisoformat(text)
     except ValueError:
@@ -209,21 +208,19 @@ def moment(text: str) -> str:
 
 
 def at_least_one(text: str) -> int:
-    """Read a whole number from 1 on."""
     if not (text.isascii() and text.isdecimal()) or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return int(text)
 
 
 def whole_number(text: str) -> int:
-    """Read a whole number from 0 on."""
+    """Parse a non-negative integer."""
     if not (text.isascii() and text.isdecimal()):
         raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative integer")
     return int(text)
 
 
 def existing_path(text: str) -> Path:
-    """Read the path of something that exists."""
     path = Path(text)
     if not path.exists():
         raise argparse.ArgumentTypeError(f"{text!r} does not exist")

@@ -1,4 +1,4 @@
-"""How far something long is: one line on a terminal's standard error; nothing elsewhere."""
+"""Single-line progress indicators on standard error, shown only on a terminal."""
 
 import shutil
 import sys
@@ -13,7 +13,7 @@ _BAR: Final = 24
 
 
 class _Line:
-    """A line that is written over and gone in the end. Used as a context manager."""
+    """A context manager for a status line that is overwritten and finally cleared."""
 
     def __init__(self) -> None:
         self._is_shown = sys.stderr.isatty()
@@ -37,7 +37,7 @@ class _Line:
 
 
 class Steps(_Line):
-    """Counts along."""
+    """A step counter."""
 
     def __init__(self, doing: str, total: int) -> None:
         super().__init__()
@@ -46,13 +46,13 @@ class Steps(_Line):
         self._done = 0
 
     def step(self, what: str) -> None:
-        """Say that the next one has begun."""
+        """Show that the next step has started."""
         self._done += 1
         self._show(f"{self._doing} {self._done}/{self._total}: {what}")
 
 
 class Progress(_Line):
-    """Draws how much is done, where that is known."""
+    """A progress bar."""
 
     def __init__(self, what: str) -> None:
         super().__init__()
@@ -60,7 +60,7 @@ class Progress(_Line):
         self._told_at = 0.0
 
     def tell(self, done: float | None, text: str) -> None:
-        """Show that `done` of 1 is done, None when nobody knows, and a few words."""
+        """Show the completed fraction (None if unknown) and a short text."""
         now = time.monotonic()
         if now - self._told_at < _EVERY_SECONDS:
             return

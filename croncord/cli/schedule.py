@@ -1,4 +1,4 @@
-"""`croncord schedule preview`: what an expression will do. Needs no node."""
+"""`croncord schedule preview`: list the run times of an expression, without a node."""
 
 import argparse
 from datetime import datetime
@@ -14,7 +14,6 @@ _MOST = 1000
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add the noun `schedule` and its commands."""
     verbs = add_noun(nouns, "schedule", "preview the run times of a cron expression")
     verb = add_verb(
         verbs,

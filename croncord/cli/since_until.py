@@ -1,4 +1,4 @@
-"""`--since` and `--until` of lists: times as people type them."""
+"""The `--since` and `--until` options of list commands."""
 
 import argparse
 from datetime import datetime
@@ -14,7 +14,6 @@ NAMES = ("since", "until")
 
 
 def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True) -> None:
-    """Add both."""
     what, zone = (
         ("runs scheduled", "the job's time zone if you specify a job, otherwise ")
         if of_runs
@@ -38,7 +37,7 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
 
 
 async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str, str | None]:
-    """Return both as the API takes them."""
+    """Return the given bounds as UTC query parameters."""
     given = {name: text for name in NAMES if (text := getattr(args, name))}
     are_local = any(datetime.fromisoformat(text).tzinfo is None for text in given.values())
     job = getattr(args, "job", None)
@@ -47,7 +46,7 @@ async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str,
 
 
 async def _zone_of(client: Client, job: str) -> str | None:
-    """Return the job's time zone; None when only its runs are left."""
+    """Return the job's time zone; None if the job no longer exists."""
     try:
         return str((await client.get(path_of("jobs", job)))["timezone"])
     except NotFound:

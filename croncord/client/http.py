@@ -1,7 +1,7 @@
-"""The HTTP client of the API: tries the nodes in turn and outlasts an election.
+"""The CLI's HTTP client, with failover between nodes and retries during elections.
 
-A node that cannot be connected to, or that answers 503 (nothing was done), is followed by the next
-one. A call whose answer got lost is repeated only if repeating it is harmless.
+It tries the next node after a connection failure or a 503, which means that nothing was done. A
+request whose response was lost is retried only if it is idempotent.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ TUNNEL_SECONDS = 20
 """Limits all steps before a request is sent, including a proxy's response to CONNECT."""
 ANSWER_SECONDS = 30
 PATIENCE_SECONDS = 10.0
-"""How long 503 answers are outlasted: several elections."""
+"""How long 503 responses are retried: enough for several elections."""
 _PAUSE_SECONDS = 0.25
 _PAGE = 100
 _CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
@@ -42,14 +42,14 @@ _CHECK_PROXY = (
 
 
 class AnswerLost(Exception):
-    """The connection broke after the call was sent."""
+    """The connection was lost after the request was sent."""
 
 
 class Client:
-    """Calls the API of whichever node answers; use it as an async context manager.
+    """An API client that uses any responding node. Use it as an async context manager.
 
-    Every method raises the CronCordError that the answer reports, Unreachable when no node could be
-    connected to, and OutcomeUnknown when a change was sent and its answer got lost.
+    Every method raises the CronCordError in the response, Unreachable if no node accepts a
+    connection, or OutcomeUnknown if the response to a change was lost.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Client:
         self._patience_seconds = patience_seconds
         self._session: aiohttp.ClientSession | None = None
         self.stale: tuple[str, str] | None = None
-        """Node and age in seconds, when an answer came from a node's own copy."""
+        """The node and the age in seconds, if a response was a stale read."""
 
     async def __aenter__(self) -> Self:
         self._session = client_session(
@@ -84,7 +84,7 @@ class Client:
     async def get(
         self, path: str, query: Query | None = None, *, outlast_seconds: float = 0
     ) -> Any:
-        """Return the JSON at `path`; `outlast_seconds` is how long "no node answers" is borne."""
+        """Return the JSON at `path`. Retry for `outlast_seconds` if no node is reachable."""
         request = Request(method="GET", path=path, query=query, repeatable=True)
         return (await self._call(request, outlast_seconds)).json()
 
@@ -96,22 +96,18 @@ class Client:
         form: Mapping[str, str | Path] | None = None,
         repeatable: bool = False,
     ) -> Any:
-        """Do something; `repeatable` when the body makes it harmless to say it twice.
-
-        With a `form` that is sent instead of the body.
-        """
+        """Send the JSON `body`, or `form` if given. Set `repeatable` if it is idempotent."""
         request = Request(method="POST", path=path, body=body, form=form, repeatable=repeatable)
         return (await self._call(request)).json()
 
     async def put(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
-        """Create or replace; with `if_match` only that version."""
         request = Request(
             method="PUT", path=path, body=body, if_match=if_match, repeatable=if_match is None
         )
         return (await self._call(request)).json()
 
     async def patch(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
-        """Apply a JSON merge patch; with `if_match` only to that version."""
+        """Apply a JSON merge patch, only to version `if_match` if that is given."""
         request = Request(
             method="PATCH", path=path, body=body, if_match=if_match, repeatable=if_match is None
         )
@@ -120,7 +116,6 @@ class Client:
     async def delete(
         self, path: str, query: Query | None = None, *, if_match: int | None = None
     ) -> None:
-        """Delete what is at `path`; with `if_match` only that version."""
         await self._call(Request(method="DELETE", path=path, query=query, if_match=if_match))
 
     async def items(
@@ -133,7 +128,7 @@ class Client:
     async def pages(
         self, path: str, query: Query | None = None, *, at_most: int | None = None
     ) -> AsyncIterator[dict[str, Any]]:
-        """Yield the pages of a list, until they have so many items."""
+        """Yield the pages of a list, up to `at_most` items in total."""
         count, cursor = 0, ""
         while at_most is None or count < at_most:
             limit = _PAGE if at_most is None else min(_PAGE, at_most - count)
@@ -155,10 +150,10 @@ class Client:
         method: str = "GET",
         body: Any = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Open a body of unknown length on the first node that answers with 200.
+        """Stream a response body from the first node that responds with 200.
 
-        Raises Unreachable also when the connection breaks while the body is read, or when nothing
-        came for `quiet_seconds`.
+        Also raises Unreachable if the connection is lost during reading, or is idle for
+        `quiet_seconds`.
         """
         request = Request(method=method, path=path, query=query, body=body)
         response = await self._open_stream(request, headers, quiet_seconds)
@@ -275,7 +270,7 @@ class Client:
 
     @property
     def asks_this_machine(self) -> bool:
-        """Whether the node that answered last is on this machine."""
+        """Whether the node that responded last is on this host."""
         return is_this_machine(self._urls[0])
 
     @property

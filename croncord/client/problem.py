@@ -1,4 +1,4 @@
-"""From an answer that says no (RFC 9457 problem details) to the exception that means it."""
+"""Conversion of error responses (RFC 9457 problem details) to exceptions."""
 
 from typing import Any
 
@@ -22,7 +22,6 @@ _BY_STATUS: dict[int, type[CronCordError]] = {
 
 
 def error_of(status: int, body: bytes, url: str) -> CronCordError:
-    """Return the error that an answer with that status and body reports."""
     problem = _problem(body)
     if problem is None:
         return _foreign(status, url)
@@ -71,7 +70,7 @@ def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
 
 
 def _foreign(status: int, url: str) -> CronCordError:
-    """Explain an answer that no CronCord node gives."""
+    """Return the error for a response that did not come from a CronCord node."""
     if status in _BY_STATUS:
         return _BY_STATUS[status](
             f"{url} responded with status {status} and no error details",

@@ -1,11 +1,11 @@
-"""Reading server-sent events (WHATWG HTML, section 9.2) out of bytes as they come."""
+"""An incremental parser for server-sent events (WHATWG HTML, section 9.2)."""
 
 from collections.abc import AsyncGenerator, AsyncIterable
 from typing import NamedTuple
 
 
 class Event(NamedTuple):
-    """One event: its kind, its data, and its id if it has one."""
+    """A server-sent event. `id` is empty if it has none."""
 
     kind: str
     data: str
@@ -13,7 +13,7 @@ class Event(NamedTuple):
 
 
 async def read_events(pieces: AsyncIterable[bytes]) -> AsyncGenerator[Event, None]:
-    """Yield each event once it is whole; an unfinished one at the end is dropped."""
+    """Yield complete events. An incomplete event at the end is dropped."""
     held = bytearray()
     async for piece in pieces:
         searched = max(0, len(held) - 1)
@@ -27,7 +27,7 @@ async def read_events(pieces: AsyncIterable[bytes]) -> AsyncGenerator[Event, Non
 
 
 def _event(block: bytes) -> Event | None:
-    """Return the event, or None for a comment that only keeps the connection alive."""
+    """Parse an event; None for a keep-alive comment."""
     kind, event_id = "message", ""
     data: list[str] = []
     for line in block.decode("utf-8", errors="replace").split("\n"):

@@ -1,4 +1,4 @@
-"""A call of the API and its answer, as they travel."""
+"""The CLI's HTTP request and response types, and URL building."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -14,28 +14,28 @@ from croncord.errors import ConfigError
 from croncord.text.os_errors import os_error_text
 
 Query = Mapping[str, str | int | Sequence[str] | None]
-"""Query parameters; None and empty text are not sent."""
+"""Query parameters. None and empty strings are not sent."""
 SEVERAL = "[]"
-"""Ends the name of a parameter with several values. Nodes before 0.4 reject such a name; given a
-plain name twice, they would silently ignore a value."""
+"""The suffix of a multi-valued parameter's name. Nodes before 0.4 reject such a name, whereas they
+would silently ignore a repeated plain name."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """A call to make, on whichever node answers."""
+    """An API request that can be sent to any node."""
 
     method: str
     path: str
     query: Query | None = None
     body: Any = None
     form: Mapping[str, str | Path] | None = None
-    """Fields and files of a form, to be sent instead of the body."""
+    """Form fields and files, sent instead of `body`."""
     if_match: int | None = None
     repeatable: bool = False
-    """Whether it does no harm to make it twice."""
+    """Whether the request is idempotent."""
 
     def content(self) -> tuple[bytes | aiohttp.FormData | None, dict[str, str]]:
-        """Return the body and the headers about it. Raises ConfigError for a file that cannot be read."""
+        """Return the body and its headers. Raises ConfigError for an unreadable file."""
         headers = {} if self.if_match is None else {"If-Match": f'"{self.if_match}"'}
         if self.form is not None:
             form = aiohttp.FormData(quote_fields=False)
@@ -51,7 +51,6 @@ class Request:
 
 
 def _opened(path: Path) -> IO[bytes]:
-    """Open a file to be sent. Raises ConfigError."""
     try:
         return path.open("rb")
     except OSError as error:
@@ -60,7 +59,7 @@ def _opened(path: Path) -> IO[bytes]:
 
 @dataclass(frozen=True)
 class Answer:
-    """What a node said."""
+    """A node's HTTP response."""
 
     url: URL
     status: int
@@ -68,7 +67,7 @@ class Answer:
     body: bytes
 
     def json(self) -> Any:
-        """Return the body's value; raises ConfigError when it is not JSON."""
+        """Decode the body; None if it is empty. Raises ConfigError if it is not JSON."""
         if not self.body:
             return None
         try:
@@ -81,12 +80,12 @@ class Answer:
 
 
 def path_of(*parts: str) -> str:
-    """Return the API path of these parts, each encoded: `path_of("jobs", "a b")`."""
+    """Return the API path with each part percent-encoded: `path_of("jobs", "a b")`."""
     return "/api/v1/" + "/".join(quote(part, safe="") for part in parts)
 
 
 def target(url: URL, path: str, query: Query | None) -> URL:
-    """Return the whole address of a path on a node."""
+    """Return the full URL of a path and query on a node."""
     wanted: list[tuple[str, object]] = []
     for name, given in (query or {}).items():
         listed = given if isinstance(given, list | tuple) else [given]

@@ -1,4 +1,4 @@
-"""Where time comes from: a port, the real clock, and one that tests move by hand."""
+"""The clock interface, the system clock, and a manual clock for tests."""
 
 import asyncio
 import heapq
@@ -9,46 +9,43 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Tells the time and waits. Instants are aware UTC with millisecond resolution."""
+    """A time source. Instants are timezone-aware UTC with millisecond resolution."""
 
     def now(self) -> datetime:
-        """Wall-clock time; may step when the machine's clock is corrected."""
+        """Return the wall-clock time, which can jump when the system clock is corrected."""
 
     def monotonic(self) -> float:
-        """Seconds that only grow; for measuring how long something took."""
+        """Return monotonic seconds, for measuring durations."""
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for that long; at once when zero or negative."""
+        """Sleep. A zero or negative duration returns immediately."""
 
 
 def to_milliseconds(instant: datetime) -> datetime:
-    """Cut below the millisecond: the resolution of every agreed instant."""
+    """Truncate to milliseconds, the resolution of all timestamps in the replicated state."""
     below = instant.microsecond % 1000
     return instant.replace(microsecond=instant.microsecond - below) if below else instant
 
 
 class SystemClock:
-    """The machine's clock."""
+    """The operating system's clock."""
 
     def now(self) -> datetime:
-        """Return the machine's idea of now."""
         return datetime.fromtimestamp(time.time_ns() // 1_000_000 / 1000, UTC)
 
     def monotonic(self) -> float:
-        """Return seconds since some fixed point in the past."""
         return time.monotonic()
 
     def boottime(self) -> float:
-        """Return seconds since the machine booted, those included that it slept."""
+        """Return the seconds since boot, including time spent suspended."""
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
     async def sleep(self, seconds: float) -> None:
-        """Wait on the running event loop."""
         await asyncio.sleep(max(0.0, seconds))
 
 
 class ManualClock:
-    """A clock that stands still until `advance` moves it and wakes the sleepers in order."""
+    """A test clock that moves only when a test advances it."""
 
     def __init__(self, start: datetime) -> None:
         self._now = start
@@ -58,19 +55,15 @@ class ManualClock:
         self._sleepers: list[tuple[float, int, asyncio.Future[None]]] = []
 
     def now(self) -> datetime:
-        """Return the instant the clock was last moved to."""
         return to_milliseconds(self._now)
 
     def monotonic(self) -> float:
-        """Return the sum of all advances in seconds."""
         return self._elapsed_seconds
 
     def boottime(self) -> float:
-        """Return the sum of all advances and suspends in seconds."""
         return self._elapsed_seconds + self._slept_seconds
 
     async def sleep(self, seconds: float) -> None:
-        """Wait until `advance` has passed that many seconds."""
         if seconds <= 0:
             await asyncio.sleep(0)
             return
@@ -80,7 +73,7 @@ class ManualClock:
         await woken
 
     async def advance(self, seconds: float) -> None:
-        """Move time forward, waking each sleeper at its own instant."""
+        """Move time forward, waking each sleeper in order at its own deadline."""
         end = self._elapsed_seconds + seconds
         while self._sleepers and self._sleepers[0][0] <= end:
             wake_at, _, woken = heapq.heappop(self._sleepers)
@@ -92,11 +85,11 @@ class ManualClock:
         self._move_to(end)
 
     def step(self, seconds: float) -> None:
-        """Jump the wall clock only, as a correction of the machine's clock does."""
+        """Move only the wall clock, like a correction of the system clock."""
         self._now += timedelta(seconds=seconds)
 
     def suspend(self, seconds: float) -> None:
-        """Let time pass that no sleeper counts, as while a machine sleeps."""
+        """Simulate a system suspend: time passes, but not for the monotonic clock or sleepers."""
         self._now += timedelta(seconds=seconds)
         self._slept_seconds += seconds
 

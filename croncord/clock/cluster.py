@@ -1,13 +1,13 @@
-"""The time a node works by: its machine's clock, unless the clocks of other nodes contradict it.
+"""A node's effective time: its system clock, unless the clocks of other nodes contradict it.
 
-No single reading of a clock decides anything that lasts. What a clock said is kept as its *origin*:
-the time it would have told when this machine booted. That stays the same until somebody sets the
-clock, also while the machine sleeps. So a clock that was set is known at the next look, and a clock of
-another node that was read a while ago still counts.
+No lasting decision depends on a single clock reading. Each reading is stored as its *origin*: the
+time that the clock would have shown when this host booted. The origin is constant until the clock
+is stepped, even across a suspend. A step is therefore detected at the next reading, and an old
+reading of another node's clock remains usable.
 
-When this machine's clock was set, time goes on as it went until more clocks side with the new time than
-with the old one. A node whose clock agrees with nobody's works by what the others say. Where there
-is nobody to ask, the new time counts after it has lasted for a while.
+After a step of the system clock, the node keeps the previous time until more clocks support the new
+time than the old one. A node whose clock matches no other clock uses the time of the other nodes.
+Without other nodes, it accepts the new time after `LASTS_SECONDS`.
 """
 
 import logging
@@ -24,57 +24,57 @@ from croncord.clock import Clock, to_milliseconds
 log = logging.getLogger(__name__)
 
 TOLERANCE: Final = timedelta(seconds=5)
-"""Clocks that are no further apart agree; a smaller correction of a clock is simply followed."""
+"""Clocks within this distance match, and a step of at most this size is accepted at once."""
 LASTS_SECONDS: Final = 20.0
-"""A time that nobody confirms counts after so long. What was due meanwhile is then only a late start."""
+"""Delay before an unconfirmed time is accepted. Runs due meanwhile only start late."""
 _KEPT_SECONDS: Final = 86_400.0
 _SAMPLES: Final = 5
 
 
 class MachineClock(Clock, Protocol):
-    """The clock of the machine itself, as it is."""
+    """The host's uncorrected system clock."""
 
     def boottime(self) -> float:
-        """Seconds since the machine booted, those included that it slept."""
+        """Return the seconds since boot, including time spent suspended."""
 
 
 class ClockReading(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node answers who asks for the time."""
+    """A node's response to a clock query."""
 
     machine: datetime
-    """What its machine's clock says."""
+    """Its system clock."""
     now: datetime
-    """The time it works by."""
+    """Its effective time."""
 
 
 class _Sample(msgspec.Struct, frozen=True):
-    """A reading of another node's clock, with both its times as origins."""
+    """A reading of another node's clock, with both times stored as origins."""
 
     machine: datetime
     now: datetime
     delay_seconds: float
-    """From the question to the answer."""
+    """Round-trip time."""
     at: float
-    """By `boottime`."""
+    """Arrival time on the `boottime` clock."""
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """Which time counts, as an origin."""
+    """The chosen effective time, as an origin."""
 
     origin: datetime
     is_of_machine: bool
-    """Whether it is what this machine's clock says."""
+    """Whether it is the time of the local system clock."""
     is_settled: bool = True
-    """False while it is not known whether the clock was set right or wrong."""
+    """False while it is unknown whether a clock step was correct."""
 
 
 def judge(
     told: datetime, kept: datetime, others: Sequence[datetime], *, is_new: bool = False
 ) -> Verdict:
-    """Decide between what the machine's clock says, the time as it went so far, and other clocks.
+    """Choose between the system clock, the previous time and the clocks of other nodes.
 
-    All are origins. Each clock has a vote, and so has the time as it went while the clock was set only
-    just now (`is_new`). When it is even, time goes on as it went.
+    All times are origins. Each clock has one vote. The previous time also has one while the step is
+    recent (`is_new`), and it wins a tie.
     """
     for_told, for_kept = 1 + len(_near(told, others)), 0
     if abs(told - kept) > TOLERANCE:
@@ -95,23 +95,22 @@ def _near(origin: datetime, others: Sequence[datetime]) -> list[datetime]:
 
 
 class ClusterClock:
-    """Implements `croncord.clock.Clock`."""
+    """A `Clock` that returns the effective time."""
 
     def __init__(self, machine: MachineClock) -> None:
         self.machine = machine
         self._origin = self._told_by_machine()
         self._verdict = Verdict(self._origin, is_of_machine=True)
         self._set_at: float | None = None
-        """When this machine's clock was seen to differ from the time as it went; by `boottime`."""
+        """The `boottime` at which a step of the system clock was detected."""
         self._samples: dict[str, deque[_Sample]] = {}
         self._was_compared = False
         self.times_set_back = 0
-        """How often the time that counts went back by more than the tolerance."""
+        """How often the effective time moved back by more than the tolerance."""
         self.passed_over: tuple[datetime, datetime] | None = None
-        """The last stretch of time that never was, because the clock was set forward."""
+        """The interval that the last forward step skipped."""
 
     def now(self) -> datetime:
-        """Return the time that counts."""
         told = self._told_by_machine()
         if not self._verdict.is_of_machine or abs(told - self._origin) > TOLERANCE:
             self._judge(told)
@@ -120,41 +119,40 @@ class ClusterClock:
         return self._as_now(self._origin)
 
     def monotonic(self) -> float:
-        """Return seconds since some fixed point in the past."""
         return self.machine.monotonic()
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for that long."""
         await self.machine.sleep(seconds)
 
     @property
     def is_settled(self) -> bool:
-        """Whether the time is good enough to decide by.
+        """Whether the time is reliable enough for decisions.
 
-        Not before others were asked, nor while it is not known whether the clock was set right.
+        False before the first comparison with other nodes, and while a clock step is unconfirmed.
         """
         self.now()
         return self._was_compared and self._verdict.is_settled
 
     @property
     def is_overruled(self) -> bool:
-        """Whether another time counts than this machine's clock says."""
+        """Whether the effective time overrides the system clock."""
         self.now()
         return not self._verdict.is_of_machine
 
     # Other nodes' clocks
 
     def read(self) -> ClockReading:
-        """Return what another node is told that asks for the time."""
+        """Return the response to another node's clock query."""
         return ClockReading(machine=self.machine.now(), now=self.now())
 
     def note(
         self, name: str, reading: ClockReading, *, asked_at: float, answered_at: float
     ) -> None:
-        """Take the answer of another node; both times by `boottime`.
+        """Record another node's reading. Both timestamps are on the `boottime` clock.
 
-        It was read half-way between question and answer, as NTP has it, so distance is no offset. Of
-        the last answers the quickest is the most exact one.
+        As in NTP, the reading is assumed to date from the middle of the round trip, so latency does
+        not appear as an offset. The recent sample with the shortest round trip is the most
+        accurate.
         """
         middle = timedelta(seconds=(asked_at + answered_at) / 2)
         delay_seconds = answered_at - asked_at
@@ -165,13 +163,13 @@ class ClusterClock:
         samples.append(sample)
 
     def compare(self, names: Collection[str]) -> None:
-        """Judge anew after the others were asked; what was heard of any but these is forgotten."""
+        """Re-evaluate the time after a round of queries. Drop samples of nodes not in `names`."""
         self._samples = {name: kept for name, kept in self._samples.items() if name in names}
         self._was_compared = True
         self._judge(self._told_by_machine())
 
     def time_of(self, name: str) -> datetime | None:
-        """Return the time that counts on another node; None when it was not heard of."""
+        """Return another node's effective time; None without a recent sample."""
         best = self._others().get(name)
         return None if best is None else self._as_now(best.now)
 
@@ -183,7 +181,7 @@ class ClusterClock:
             if samples[-1].at > oldest
         }
 
-    # Which time counts
+    # Choosing the effective time
 
     def _told_by_machine(self) -> datetime:
         return self.machine.now() - timedelta(seconds=self.machine.boottime())
@@ -210,7 +208,6 @@ class ClusterClock:
         self._origin, self._verdict = verdict.origin, verdict
 
     def _say(self, told: datetime, verdict: Verdict, step: timedelta) -> None:
-        """Log what changed."""
         was_right = self._verdict.is_of_machine
         if was_right and not verdict.is_of_machine:
             sides = (
@@ -231,6 +228,6 @@ def _by(step: timedelta, ahead: str, behind: str) -> str:
 
 
 def _agree(one: _Sample, other: _Sample) -> bool:
-    """Whether two readings may be of a clock that nobody has set in between."""
+    """Whether two readings are consistent with a clock that was not stepped in between."""
     doubt = timedelta(seconds=(one.delay_seconds + other.delay_seconds) / 2, milliseconds=2)
     return abs(one.machine - other.machine) <= doubt and abs(one.now - other.now) <= doubt

@@ -54,7 +54,7 @@ class ReadBudget:
         """Whether a slice, or the pause after one, is in progress."""
         self._slice_began: float | None = None
         self._paid_at = -float("inf")
-        """When the time used so far is within the share again."""
+        """The time at which usage is back within `READ_SHARE`."""
 
     @property
     def queued(self) -> int:

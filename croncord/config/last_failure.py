@@ -1,4 +1,4 @@
-"""Why a node ended: left in its data directory, for `croncord doctor` where no node answers."""
+"""A node's last fatal error, stored so that `croncord doctor` can report it offline."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -15,7 +15,7 @@ _FILE: Final = "last-failure.json"
 
 
 class LastFailure(msgspec.Struct, frozen=True):
-    """What a node said when it ended."""
+    """The error with which a node exited."""
 
     at: Instant
     message: str
@@ -24,9 +24,9 @@ class LastFailure(msgspec.Struct, frozen=True):
 
 @contextlib.contextmanager
 def noting_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None]:
-    """Forget why the node ended the last time, and note why it does now unless it was asked to."""
+    """Clear the previous failure, and record any exception that the block raises."""
     file = data_dir / _FILE
-    with contextlib.suppress(OSError):  # a disk that cannot be written is told by the start itself
+    with contextlib.suppress(OSError):  # startup itself reports an unwritable disk
         file.unlink(missing_ok=True)
     try:
         yield
@@ -38,14 +38,14 @@ def noting_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None
             failure = LastFailure(
                 now(), told, "See the daemon log for details: journalctl -u croncord -n 50"
             )
-        with contextlib.suppress(OSError):  # the log has it all the same
+        with contextlib.suppress(OSError):  # the error is also in the daemon log
             file.touch(mode=0o600)
             file.write_bytes(msgspec.json.encode(failure))
         raise
 
 
 def last_failure(data_dir: Path) -> LastFailure | None:
-    """Return why the node ended; None if it was asked to, runs, or is another user's."""
+    """Return the node's last fatal error; None if there is none or it is unreadable."""
     try:
         return msgspec.json.decode((data_dir / _FILE).read_bytes(), type=LastFailure)
     except (OSError, msgspec.MsgspecError):

@@ -1,4 +1,4 @@
-"""Who a node is, as its data directory has it: that outlives host names, containers and addresses."""
+"""The node identity in the data directory, which survives host name and address changes."""
 
 from pathlib import Path
 
@@ -6,24 +6,23 @@ import msgspec
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node was at its last start; empty where nothing is known."""
+    """A node's name and addresses at its last start; empty if unknown."""
 
     name: str = ""
     http: str = ""
-    """Where it listened, as HOST:PORT, and below what it told others if that was another address."""
+    """The listen address as HOST:PORT. The `advertise_` fields are set only if they differ."""
     raft: str = ""
     advertise_http: str = ""
     advertise_raft: str = ""
 
 
 class KnownPlace(msgspec.Struct, frozen=True):
-    """What a data directory says of its node."""
+    """The node identity and member URLs stored in a data directory."""
 
     identity: NodeIdentity = NodeIdentity()
     urls: tuple[str, ...] = ()
-    """Web addresses of the other members of its cluster."""
+    """URLs of the other members."""
 
 
 def unknown_place(data_dir: Path) -> KnownPlace:  # noqa: ARG001  # as one that looks
-    """Return that nothing is known."""
     return KnownPlace()

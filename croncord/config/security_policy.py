@@ -37,7 +37,6 @@ class SecurityPolicy:
         return min(filter(None, limits), default=None)
 
     def is_expired(self, token: Token, now: datetime) -> bool:
-        """Whether the token has stopped working."""
         expiry = self.expiry_of(token)
         return expiry is not None and expiry <= now
 

@@ -1,4 +1,4 @@
-"""The settings of a node, and what makes them impossible. Default < file < environment < flag."""
+"""Node settings and their validation. Precedence: default < file < environment < flag."""
 
 import os
 import socket
@@ -55,7 +55,7 @@ _LISTS = (
 
 
 class Peer(msgspec.Struct, frozen=True):
-    """A member of a fixed initial group."""
+    """A member of a statically configured initial cluster."""
 
     name: str
     raft: str
@@ -63,7 +63,7 @@ class Peer(msgspec.Struct, frozen=True):
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything `croncord serve` can be told."""
+    """The settings of `croncord serve`."""
 
     name: str
     data_dir: Path
@@ -72,23 +72,23 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     advertise_http: str = ""
     advertise_raft: str = ""
     public_url: str = ""
-    """Where people reach the cluster; it keeps what a node was last told."""
+    """The cluster's URL for users. The cluster stores the value most recently given to a node."""
     trusted_proxies: tuple[str, ...] = ()
-    """Addresses and networks whose word counts on where a request comes from."""
+    """IP addresses and networks of proxies that are trusted to report the client's address."""
     peer: tuple[str, ...] = ()
-    """NAME=RAFT_ADDR,HTTP_URL of every member of the initial group, this node included."""
+    """NAME=RAFT_ADDR,HTTP_URL of every initial member, including this node."""
     join: tuple[str, ...] = ()
-    """Web addresses of members of a running cluster that this node is to join."""
+    """URLs of members of the running cluster to join."""
     join_token: str = ""
-    """Has no flag: other users of the machine can read the command line."""
+    """Has no flag, because other users of the host can read the command line."""
     join_token_file: Path | None = None
     secret_file: Path | None = None
     accept_secret_file: Path | None = None
-    """Another cluster secret that is accepted besides, while the secret is being changed."""
+    """A second cluster secret that is also accepted during a rotation."""
     tls_cert: Path | None = None
-    """Certificate, key and authority of `croncord cluster init-tls`, all three or none.
+    """Certificate, key and CA from `croncord cluster init-tls`; set all three or none.
 
-    A node that joins is told the authority.
+    A joining node receives the CA certificate from the cluster.
     """
     tls_key: Path | None = None
     tls_ca: Path | None = None
@@ -97,7 +97,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     tls_host: tuple[str, ...] = ()
     """Additional host names and IP addresses for that certificate."""
     tls_mode: Literal["require", "allow"] = "require"
-    """`allow` while a running cluster moves to TLS: others may still speak without it."""
+    """`allow` also accepts plain connections, for migrating a running cluster to TLS."""
     bootstrap_token_file: Path | None = None
     role: NodeRole = "auto"
     label: tuple[str, ...] = ()
@@ -105,24 +105,24 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     run_jobs: bool = True
     """False for a member that starts no job scripts."""
     notify_command: tuple[str, ...] = ()
-    """NAME=PATH of each program that notices may be given to on this node."""
+    """NAME=PATH of each program that may receive notifications on this node."""
     output_bytes: int = 0
-    """On this node's disk; 0 is half of its file system."""
+    """Disk space for logs on this node; 0 means half of the file system."""
     oidc_issuer: str = ""
-    """Address of the OpenID Connect provider that signs people in besides passwords; none if empty."""
+    """Issuer URL of the OIDC provider for single sign-on; empty to disable it."""
     oidc_client_id: str = ""
     oidc_client_secret_file: Path | None = None
-    """None for a public client, which proves itself by PKCE alone."""
+    """None for a public client, which uses only PKCE."""
     oidc_name: str = ""
-    """What people call the provider; its host if empty."""
+    """Display name of the provider; defaults to its host name."""
     oidc_scope: tuple[str, ...] = ("openid", "profile", "email")
     oidc_name_claim: str = ""
-    """Where the provider tells the user's name; `preferred_username`, else `email`, if empty."""
+    """The claim with the user name; defaults to `preferred_username`, then `email`."""
     oidc_groups_claim: str = "groups"
     oidc_group: tuple[str, ...] = ()
-    """GROUP=ROLE or GROUP=ROLE:TAG,TAG of each group that may do something here."""
+    """GROUP=ROLE or GROUP=ROLE:TAG,TAG for each group that has access."""
     oidc_default_role: Role | Literal["none"] = "none"
-    """Role of everybody who signs in there; `none` refuses who is in no group above."""
+    """Role of all single sign-on users; `none` rejects users who are in no mapped group."""
     webhook_rate_limit: int = WEBHOOK_RATE_LIMIT
     ping_rate_limit: int = PING_RATE_LIMIT
     token_max_age_days: int = 0
@@ -134,7 +134,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Print each audit entry to standard error as one JSON line."""
 
     def read_join_token(self) -> str:
-        """Return the join token that was given, if any. Raises ConfigError."""
+        """Return the configured join token, if any. Raises ConfigError."""
         if self.join_token_file is None:
             return self.join_token.strip()
         return read_key_file(self.join_token_file, "join_token_file")
@@ -146,12 +146,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def peers(self) -> tuple[Peer, ...]:
-        """The fixed initial group; empty for a cluster of one."""
+        """The initial members; empty for a single-node cluster."""
         return tuple(parse_peer(text) for text in self.peer)
 
     @property
     def labels(self) -> dict[str, str]:
-        """Labels of this node."""
         found: dict[str, str] = {}
         for text in self.label:
             try:
@@ -164,32 +163,29 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def proxy_networks(self) -> tuple[Network, ...]:
-        """The proxies whose word counts."""
         return tuple(network_of(text, "trusted_proxies") for text in self.trusted_proxies)
 
     @property
     def notify_commands(self) -> dict[str, str]:
-        """Programs that notices may be given to, by name."""
+        """Paths of the notification programs, by name."""
         return dict(split_pair(text, "notify_command") for text in self.notify_command)
 
     @property
     def security_policy(self) -> SecurityPolicy:
-        """The limits on callers, credentials and notification targets."""
         return msgspec.convert(self, SecurityPolicy, from_attributes=True)
 
     @property
     def group_roles(self) -> tuple[GroupRole, ...]:
-        """What the groups that the OpenID Connect provider tells of may do here."""
         return tuple(parse_group_role(text) for text in self.oidc_group)
 
     @property
     def http_url(self) -> str:
-        """Where other nodes and browsers reach this node."""
+        """The URL at which other nodes and browsers reach this node."""
         mine = next((peer for peer in self.peers if peer.name == self.name), None)
         if self.advertise_http:
             given = self.advertise_http.rstrip("/")
         elif self.has_certificate and self.tls_mode == "allow":
-            # Nodes that have no certificate yet must be able to call it.
+            # Nodes without a certificate must still be able to connect.
             return with_scheme(mine.http if mine else f"http://{self.http}", "http")
         else:
             given = mine.http if mine else f"http://{self.http}"
@@ -197,7 +193,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def local_url(self) -> str:
-        """Where programs on this machine reach this node."""
+        """The URL at which programs on this host reach this node."""
         host, port = split_address(self.http, "http")
         own = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(host)  # noqa: S104  # what it stands for
         scheme = "https" if self._is_https_only else "http"
@@ -214,7 +210,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def raft_address(self) -> str:
-        """Where other nodes reach this node's Raft port."""
+        """The Raft address that this node advertises."""
         mine = next((peer for peer in self.peers if peer.name == self.name), None)
         if self.advertise_raft:
             return self.advertise_raft
@@ -225,7 +221,7 @@ _PATHS = {name for name, kind in field_types(Settings).items() if "Path" in str(
 
 
 def default_data_dir(environment: Mapping[str, str]) -> Path:
-    """Return the state directory of whoever runs the program."""
+    """Return the default data directory for the current user."""
     if os.geteuid() == 0:
         return Path("/var/lib/croncord")
     home = environment.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
@@ -242,9 +238,9 @@ def load_settings(
     *,
     place_of: Callable[[Path], KnownPlace] = unknown_place,
 ) -> Settings:
-    """Merge the sources and check the result. Raises ConfigError naming the setting.
+    """Merge and validate the settings from all sources. Raises ConfigError.
 
-    `place_of` tells what a data directory knows of its node: that counts where nothing is given.
+    `place_of` reads the node identity stored in a data directory, which supplies defaults.
     """
     given = read_config_file(config_file, Settings.__struct_fields__) if config_file else {}
     given |= _from_environment(environment)
@@ -272,10 +268,10 @@ def _check_owner(given: str | None, owner: str, data_dir: Path) -> None:
 
 
 def _addresses(given: Mapping[str, Any], known: KnownPlace) -> dict[str, str]:
-    """Return the addresses that nobody gave to a node that others have to reach.
+    """Return default addresses for a node that other nodes must reach.
 
-    They are those of the last start, if they are still ours. Else, and at the first start, it is the
-    address that faces the cluster.
+    The addresses of the last start are reused if they are still local. Otherwise the local address
+    of the route to the cluster is used.
     """
     found: dict[str, str] = {}
     urls = given.get("join") or known.urls
@@ -294,14 +290,14 @@ def _addresses(given: Mapping[str, Any], known: KnownPlace) -> dict[str, str]:
 
 
 def _told(merged: Mapping[str, Any]) -> str:
-    """Say which setting is wrong and what it may be; nothing when it is a path."""
+    """Describe the first invalid setting; empty if only a path setting is invalid."""
     others = {key: value for key, value in merged.items() if key not in _PATHS}
     wrong = (e for e in wrong_fields(Settings, others, from_text=True) if e.field in others)
     return next((f"{error.field}: {error.message}" for error in wrong), "")
 
 
 def _placed(path: Path) -> Path:
-    """Return where a path leads, wherever a process works: `~` is a home, unless it is there by that name."""
+    """Return the absolute path. `~` is expanded unless the literal path exists."""
     try:
         return (path if path.exists() else path.expanduser()).absolute()
     except (OSError, RuntimeError):
@@ -324,14 +320,14 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _split(field: str, value: str) -> list[str]:
-    """Return the entries of a list: spaces are between them, perhaps with commas."""
+    """Split a list setting at whitespace and strip commas around the entries."""
     entries = [entry.strip(",") for entry in value.split()]
     are_whole = field != "label" or all("=" in entry for entry in entries)
     return entries if are_whole else [value]
 
 
 def parse_peer(text: str) -> Peer:
-    """Read NAME=RAFT_ADDR,HTTP_URL."""
+    """Parse NAME=RAFT_ADDR,HTTP_URL."""
     name, address = split_pair(text, "peer")
     raft, comma, http = address.partition(",")
     if not comma or not http.startswith(_WEB):
@@ -344,7 +340,7 @@ def parse_peer(text: str) -> Peer:
 
 
 def split_pair(text: str, setting: str) -> tuple[str, str]:
-    """Read KEY=VALUE."""
+    """Parse KEY=VALUE."""
     key, equals, value = (part.strip() for part in text.partition("="))
     if not equals or not key or not value:
         raise ConfigError(f"{setting}: {text!r} is not in KEY=VALUE format")
@@ -352,7 +348,7 @@ def split_pair(text: str, setting: str) -> tuple[str, str]:
 
 
 def check(settings: Settings) -> None:
-    """Raise ConfigError for settings that cannot work together."""
+    """Raise ConfigError for invalid or conflicting settings."""
     hosts = {
         "http": split_address(settings.http, "http")[0],
         "raft": split_address(settings.raft, "raft")[0],
@@ -415,7 +411,7 @@ def _check_security_policy(policy: SecurityPolicy) -> None:
 
 
 def check_worker(settings: Settings) -> None:
-    """Raise ConfigError for settings that a node cannot have if it stays a worker."""
+    """Raise ConfigError for settings that are invalid on a worker."""
     if not settings.run_jobs and settings.role in ("auto", "worker"):
         raise ConfigError(
             "run_jobs is false, but this node is a worker, and workers only run jobs",
@@ -431,7 +427,7 @@ def _check_counts(settings: Settings) -> None:
 
 
 def _check_group(settings: Settings) -> None:
-    """Raise ConfigError for a name or a group that cannot be."""
+    """Validate the node name and the `peer` and `join` settings."""
     peers = settings.peers
     _check_names(settings.name, [peer.name for peer in peers])
     if settings.join and peers:
@@ -465,7 +461,7 @@ def _check_names(own: str, peers: Sequence[str]) -> None:
 
 
 def _has_secret(data_dir: Path) -> bool:
-    """Whether this node has a cluster secret of its own, made here or got on joining."""
+    """Whether the data directory holds a generated or received cluster secret."""
     return (data_dir / "cluster.secret").exists()
 
 
@@ -477,7 +473,7 @@ def _is_worker(settings: Settings) -> bool:
 
 
 def _had_secret_file(data_dir: Path) -> bool:
-    """Whether this node is in a cluster whose secret lies elsewhere."""
+    """Whether this node is a member whose cluster secret is outside its data directory."""
     is_member = (data_dir / "raft/journal").exists() and not (data_dir / "removed.json").exists()
     return is_member and not _has_secret(data_dir)
 
@@ -543,7 +539,7 @@ def _is_or_are(names: list[str]) -> str:
 
 
 def read_key_file(path: Path, setting: str) -> str:
-    """Return the token or secret that a file holds, without space around it. Raises ConfigError."""
+    """Return the stripped token or secret in a file. Raises ConfigError."""
     try:
         text = read_text(path).strip()
     except Invalid as error:
@@ -558,7 +554,7 @@ def read_key_file(path: Path, setting: str) -> str:
 
 
 def read_secret(path: Path, setting: str = "secret_file") -> bytes:
-    """Return the cluster secret. Raises ConfigError when it is missing, short or open to others."""
+    """Return the cluster secret. Raises ConfigError if it is missing, short or not private."""
     text = read_key_file(path, setting)
     check_private(path, setting)
     if len(text) < SECRET_CHARACTERS_MIN:

@@ -1,1 +1,1 @@
-"""A node comes up, stays up and goes: its services, its data directory, its way into the cluster."""
+"""The node daemon: startup and shutdown, the data directory, and joining a cluster."""

@@ -1,4 +1,4 @@
-"""Stores the audit entry of each applied command, and optionally prints it for syslog."""
+"""Storage of each applied command's audit entry, with optional printing for syslog."""
 
 import json
 import os
@@ -14,7 +14,7 @@ _INFO_PRIORITY = "<6>"
 
 
 class AuditWriter:
-    """A listener of the replica."""
+    """A replica listener that writes audit entries."""
 
     def __init__(self, audit: AuditLog, node: str, *, prints: bool) -> None:
         self._audit = audit
@@ -23,7 +23,7 @@ class AuditWriter:
         self._prefix = _INFO_PRIORITY if is_journal(2, os.environ) else ""
 
     def __call__(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
-        """Store the entry. A restart applies commands again; their entries are not printed again."""
+        """Store the entry. Entries of commands replayed after a restart are not printed again."""
         entry = outcome.audit_entry
         if entry is None:
             return

@@ -1,8 +1,10 @@
-"""Automatic TLS: each member holds the cluster's CA, and issues and renews its own certificate.
+"""Automatic TLS: each member holds the cluster's CA and issues its own certificate.
 
-DATA_DIR/tls/ca.encrypted   key and certificate of the CA, encrypted with the cluster secret
-DATA_DIR/tls/node.pem       key and certificate of this node, in one file so that they change together
-DATA_DIR/tls/ca.key, ca.pem a CA from `cluster init-tls`, which the next start imports and deletes
+The files are in DATA_DIR/tls:
+
+- ca.encrypted: the CA's key and certificate, encrypted with the cluster secret
+- node.pem: this node's key and certificate, in one file so that they change together
+- ca.key, ca.pem: a CA from `cluster init-tls`, which the next start imports and deletes
 
 Renewal needs no other node, so a member can start even after its certificate has expired.
 """

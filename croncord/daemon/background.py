@@ -1,4 +1,4 @@
-"""The parts of a node that run until it stops, and end it when they break."""
+"""Supervision of a node's background tasks: the node stops if one fails."""
 
 import asyncio
 import contextlib
@@ -10,12 +10,12 @@ log = logging.getLogger(__name__)
 
 
 class BackgroundParts:
-    """Base of what has such parts; what was started is on the stack, which stops it."""
+    """Base class for owners of background tasks. The exit stack stops all started tasks."""
 
     def __init__(self, stack: contextlib.AsyncExitStack) -> None:
         self._stack = stack
         self.over: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        """Done when the node should stop, with its exit status."""
+        """Resolves to the exit status when the node should stop."""
 
     def _on_stop(self, stop: Callable[[], Awaitable[None]]) -> None:
         self._stack.push_async_callback(stop)
@@ -23,7 +23,7 @@ class BackgroundParts:
     def _in_background(
         self, name: str, work: Coroutine[Any, Any, None], *, endless: bool = True
     ) -> None:
-        """Run a part until the node stops; the node stops when a part breaks."""
+        """Run a task until shutdown. Stop the node if it fails, or if it is `endless` and exits."""
 
         def ended(task: asyncio.Task[None]) -> None:
             if task.cancelled():

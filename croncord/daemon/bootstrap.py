@@ -1,4 +1,4 @@
-"""What a node does on its way in: its identity on disk, its entry in the members, first access."""
+"""Node bootstrap: the data directory, initial tokens and registration in the cluster."""
 
 import asyncio
 import contextlib
@@ -35,7 +35,7 @@ from croncord.text.os_errors import cannot_listen, os_error_text
 
 _OTHERS_READ_OR_WRITE = 0o066
 _FOR_OTHERS = frozenset({"runs"})
-"""Scripts that run as another user are reached through it; it cannot be listed."""
+"""Scripts that run as another user must traverse this directory, but cannot list it."""
 _DISK_FAULTS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE})
 TOKEN_CHARACTERS_MIN = 16
 RETRY_SECONDS = 0.5
@@ -44,11 +44,11 @@ _log = logging.getLogger(__name__)
 
 
 def prepare_data_dir(path: Path) -> TextIO:
-    """Make the data directory, readable by its owner only, and lock it for this process.
+    """Create the data directory, accessible only to its owner, and lock it.
 
-    In one that somebody else made, what a node writes is its own alone too. Returns the open lock; it
-    is released when the process ends. Raises ConfigError when another node uses the directory or it
-    cannot be written.
+    In an existing directory, the node's own files are made private too. Returns the lock file,
+    which is released when the process exits. Raises ConfigError if another node uses the directory
+    or it is not writable.
     """
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -75,9 +75,9 @@ def prepare_data_dir(path: Path) -> TextIO:
 
 
 async def check_addresses(settings: Settings) -> None:
-    """Raise ConfigError when a node that never worked cannot have its addresses.
+    """Raise ConfigError if a new node cannot bind its addresses.
 
-    Found out later it would have a journal, and with it a name that it keeps.
+    A later failure would leave a Raft log behind, which fixes the node's name.
     """
     if DataDir(settings.data_dir).has_journal:
         return
@@ -93,7 +93,7 @@ async def check_addresses(settings: Settings) -> None:
 
 
 def _close_to_others(data_dir: Path) -> None:
-    """Take from other users what earlier releases left open to them; say so of the directory itself."""
+    """Remove other users' access that earlier releases left. Only warn about the directory."""
     directory = data_dir.stat()
     mode = directory.st_mode & 0o777
     # The container image gives the directory to root's group, and Kubernetes to the pod's.
@@ -114,9 +114,9 @@ def _close_to_others(data_dir: Path) -> None:
 
 
 def admin_token(data_dir: Path) -> str:
-    """Return this node's own admin token, made on first use (DATA_DIR/admin.token, mode 0600).
+    """Return the node's admin token (DATA_DIR/admin.token, mode 0600), creating it if needed.
 
-    An empty file is what a power cut left of one that an earlier release wrote.
+    An empty file, which a power failure could leave in earlier releases, is replaced.
     """
     path = data_dir / "admin.token"
     with contextlib.suppress(FileNotFoundError):
@@ -128,7 +128,7 @@ def admin_token(data_dir: Path) -> str:
 
 
 def leave_address(data_dir: Path, url: str) -> None:
-    """Tell the command line on this machine where the node answers (DATA_DIR/address)."""
+    """Write the node's URL to DATA_DIR/address for the local CLI."""
     path = data_dir / "address"
     path.touch(mode=0o600)
     path.write_text(url + "\n", encoding="utf-8")
@@ -146,12 +146,12 @@ def bootstrap_token(path: Path) -> str:
 
 
 def sha256(token: str) -> str:
-    """Digest under which a token is known."""
+    """Return the digest under which a token is stored."""
     return hashlib.sha256(token.encode()).hexdigest()
 
 
 class Introduction:
-    """Makes the node known to the cluster, as soon as there is one to tell."""
+    """Registers this node in the replicated state as soon as the cluster has a quorum."""
 
     def __init__(
         self,
@@ -164,9 +164,9 @@ class Introduction:
         lost: Sequence[str] = (),
         boot: str = "",
     ) -> None:
-        """Take what this node is; `lost` are nodes that a person gave up for good.
+        """`lost` lists nodes that an admin declared permanently lost.
 
-        `boot` names the last start of this machine.
+        `boot` is the host's boot ID.
         """
         self._boot = boot
         self._role = role or settings.role
@@ -177,9 +177,9 @@ class Introduction:
         self._first_token = first_token
 
     async def run(self) -> bool:
-        """Propose until agreed; returns whether this is the first time on this data directory.
+        """Propose until committed, and return whether this is the data directory's first time.
 
-        Only then is the first token proposed, so that one which was revoked stays revoked.
+        The bootstrap token is proposed only the first time, so that a revoked one stays revoked.
         """
         marker = self._settings.data_dir / "introduced"
         is_first_time = not marker.exists()
@@ -187,13 +187,13 @@ class Introduction:
             try:
                 await self._replica.barrier()
                 if not self._replica.status().is_settled:
-                    # A voter with an emptied disk: it is new until it counts.
+                    # A voter with a wiped disk must wait until it counts toward the quorum.
                     await self._clock.sleep(RETRY_SECONDS)
                     continue
                 for command in self._commands(is_first_time=is_first_time):
                     await self._replica.propose(command)
             except (NoLeader, OutcomeUnknown):
-                # There is no majority yet; every command here is harmless when repeated.
+                # There is no quorum yet. All these commands are idempotent.
                 await self._clock.sleep(RETRY_SECONDS)
             else:
                 marker.touch(mode=0o600)
@@ -262,7 +262,7 @@ class Introduction:
 
 
 async def tell_public_url(settings: Settings, replica: Replica, clock: Clock) -> None:
-    """Have the cluster keep where people reach it, as soon as all of its nodes understand that."""
+    """Commit the public URL as soon as the cluster's feature level supports it."""
     url = settings.public_url
     while url and url != replica.state.notify_rule.public_url:
         if replica.state.level >= SetPublicUrl.needs_level:
@@ -274,11 +274,11 @@ async def tell_public_url(settings: Settings, replica: Replica, clock: Clock) ->
 
 
 _NOT_ITS_OWN = ("up", "draining", "log_level", "log_level_until", "joined_at", "changed_at")
-"""What others say of a node."""
+"""Fields that the cluster sets, rather than the node itself."""
 
 
 def says_the_same(node: Node, known: Node, level: int) -> bool:
-    """Whether the cluster knows what a node says about itself."""
+    """Whether the stored node record matches what the node reports."""
     agreed = {name: getattr(known, name) for name in _NOT_ITS_OWN}
     if known.joining:
         return False

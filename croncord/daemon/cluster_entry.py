@@ -1,4 +1,4 @@
-"""How a node comes to its cluster at each start: it founds one, joins one, or was in one before."""
+"""Cluster entry at startup: create a cluster, join one, or resume an existing membership."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -30,22 +30,22 @@ log = logging.getLogger(__name__)
 
 
 class Place(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node needs to take part."""
+    """The secrets, peers and role with which a node starts its replica."""
 
     secret: bytes
     accepted: tuple[bytes, ...] = ()
-    """Secrets that others may use besides, while the secret is being changed."""
+    """Other secrets that are accepted during a rotation."""
     members: dict[str, str]
-    """Raft addresses of founders, this node included, or of nodes to join, without it."""
+    """Raft addresses of the initial members including this node, or of the nodes to join."""
     role: NodeRole
     was_let_in: bool
-    """Whether others were there before; a node that founds gives the cluster its first access."""
+    """Whether it joined an existing cluster. A founding node sets up the initial credentials."""
 
 
 async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Place:
-    """Return this node's place in its cluster, asking to be let in where that is new.
+    """Return this node's membership, joining the cluster first if necessary.
 
-    Raises ConfigError when this node was removed, or is not let in.
+    Raises ConfigError if the node was removed or is not admitted.
     """
     standing.check_not_removed()
     founders = {peer.name: peer.raft for peer in settings.peers}
@@ -63,7 +63,7 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
     elif settings.join and not others and record.role is None:
         await _check_token_is_usable(settings, standing)
         await _check_same_cluster(settings, record, clock, secret)
-        # No error: a node that was told to go on alone may keep its command line.
+        # Not an error: a node that was recovered as a single node may keep its command line.
         log.warning(
             "ignoring --join: this node already has its own cluster in the data directory %s. To discard that "
             "cluster and join another one, stop the node, move the data directory away and start the node again",
@@ -110,7 +110,7 @@ async def _check_token_is_usable(settings: Settings, standing: DataDir) -> None:
 async def _check_same_cluster(
     settings: Settings, record: ClusterRecord, clock: Clock, secret: bytes | None
 ) -> None:
-    """Raise ConfigError when another cluster answers where this node is told to join."""
+    """Raise ConfigError if the join URLs belong to a different cluster."""
     peers = HttpPeers(secret, clock=clock)
     try:
         for url in settings.join:
@@ -120,7 +120,7 @@ async def _check_same_cluster(
             except RefusedCall:
                 other, cluster = "unknown", "a cluster with a different secret"
             except CronCordError:
-                continue  # nobody answers there, or an older release, which does not tell
+                continue  # unreachable, or an older release that does not report its cluster
             if other and other != record.cluster_id:
                 raise ConfigError(
                     f"--join points to {url}, a node of {cluster}, but {settings.data_dir} belongs to cluster "
@@ -133,7 +133,7 @@ async def _check_same_cluster(
 
 
 async def join(settings: Settings, standing: DataDir, clock: Clock) -> JoinAnswer:
-    """Join the cluster and store its answer in the data directory. Raises ConfigError."""
+    """Join the cluster and store its response in the data directory. Raises ConfigError."""
     answer = await ask_to_join(
         settings, standing.record(), clock, cluster_secret(settings, standing)
     )
@@ -177,7 +177,7 @@ async def ask_to_join(
     *,
     accepts_worker_role: bool = False,
 ) -> JoinAnswer:
-    """Have the cluster admit this node; nothing is stored. Raises ConfigError."""
+    """Request admission to the cluster without storing anything. Raises ConfigError."""
     token = settings.read_join_token()
     if secret is None and not token:
         raise ConfigError(
@@ -189,7 +189,7 @@ async def ask_to_join(
         log.warning(
             "joining with the cluster secret; the join token, with its labels and reservation, is not used"
         )
-    is_worker = settings.role == "worker"  # nobody calls one
+    is_worker = settings.role == "worker"  # workers accept no connections
     request = JoinRequest(
         name=settings.name,
         http="" if is_worker else settings.http_url,
@@ -207,7 +207,7 @@ async def ask_to_join(
 
 
 def identity_of(settings: Settings) -> NodeIdentity:
-    """Return what the data directory is to remember of this start."""
+    """Return the identity to store in the data directory for this start."""
     return NodeIdentity(
         name=settings.name,
         http=settings.http,
@@ -226,7 +226,7 @@ def make_replica(
     before_snapshot: Callable[[], Awaitable[None]],
     make_room: Callable[[], bool],
 ) -> RaftReplica:
-    """Return this node's replica, not started."""
+    """Create this node's replica without starting it."""
     return RaftReplica(
         name=settings.name,
         listen=settings.raft,
@@ -245,7 +245,7 @@ def make_replica(
 
 
 class MembershipWatch:
-    """Keeps the record of the cluster on disk, and notices when this node was removed."""
+    """Keeps the cluster record on disk up to date, and detects this node's removal."""
 
     def __init__(
         self,
@@ -256,7 +256,7 @@ class MembershipWatch:
         clock: Clock,
         on_removed: Callable[[], None],
     ) -> None:
-        """`on_removed` is called once, when the disk has forgotten the cluster."""
+        """`on_removed` is called once, after the data directory is marked as removed."""
         self._name = name
         self._replica = replica
         self._standing = standing
@@ -266,7 +266,7 @@ class MembershipWatch:
         self._told: tuple[int, tuple[str, ...]] = (0, ())
 
     def start(self) -> None:
-        """Look at every change from now on."""
+        """Subscribe to changes and check the current state."""
         self._replica.on_status_change(lambda _status: self._look())
         self._replica.subscribe(self._on_applied)
         self._look()

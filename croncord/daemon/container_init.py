@@ -1,7 +1,7 @@
-"""Process 1 of a container: it starts the node, forwards signals to it and reaps orphaned processes.
+"""Container init (PID 1): starts the node, forwards signals and reaps orphaned processes.
 
-A process that a script leaves behind becomes a child of process 1, and stays in the process table
-until process 1 waits for it.
+A process that outlives its script becomes a child of PID 1, and remains a zombie until PID 1 waits
+for it.
 """
 
 import os
@@ -21,7 +21,7 @@ _EXIT_DELAY_MAX: Final = 86_400
 
 
 def start_as_child(run_node: Callable[[], int]) -> int:
-    """Run the node in a process of its own, and return its exit status."""
+    """Run the node in a child process, and return its exit status."""
     try:
         delay = _exit_delay(os.environ)
     except ConfigError as error:

@@ -1,7 +1,7 @@
-"""A node: builds every part, starts them in order, stops them in the opposite one.
+"""The member daemon: builds the components, starts them in order and stops them in reverse.
 
-The order down: what takes work stops first, then leadership goes to another node, the doors close, and
-last the replica and the stores. Scripts that run are left alone; the next start adopts them.
+On shutdown the node stops accepting work, transfers leadership, closes the HTTP server, and finally
+stops the replica and the stores. Running scripts continue; the next start adopts them.
 """
 
 import asyncio
@@ -101,10 +101,10 @@ async def serve(
     say: Callable[[str], None] = print,
     reread: Callable[[], Settings] | None = None,
 ) -> int:
-    """Run a node until TERM or INT; returns the exit status.
+    """Run a node until SIGTERM or SIGINT, and return the exit status.
 
-    `reread` returns the settings as they are now, for HUP. Raises ConfigError for settings that this
-    machine cannot serve, StoreError for a damaged disk.
+    `reread` reloads the settings on SIGHUP. Raises ConfigError for settings that do not work on
+    this host, and StoreError for a damaged disk.
     """
     configure_log(settings.log_level, settings.log_format)
     log.info("starting CronCord %s as node %s", __version__, settings.name)
@@ -125,7 +125,7 @@ async def serve(
 
 
 async def _start_unless_over(daemon: "Daemon") -> None:
-    """Start; a signal ends also a start that waits, as a node does that nobody lets in."""
+    """Start the daemon; a signal cancels a blocked start, such as one that is waiting to join."""
     starting = asyncio.create_task(daemon.start())
     either: set[asyncio.Future[Any]] = {starting, daemon.over}
     await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
@@ -137,7 +137,7 @@ async def _start_unless_over(daemon: "Daemon") -> None:
 
 
 class Daemon(BackgroundParts):
-    """The parts of one node."""
+    """The components of a member node."""
 
     def __init__(
         self,
@@ -174,7 +174,7 @@ class Daemon(BackgroundParts):
         self._first_token = bootstrap_token(first) if first else None
 
     async def start(self) -> None:
-        """Start everything; returns when the node serves its address."""
+        """Start all components, and return once the HTTP server is listening."""
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._end, 0)
         self._renewal.listen()
@@ -260,7 +260,7 @@ class Daemon(BackgroundParts):
         ).start()
 
     async def _flush(self) -> None:
-        """Have on disk what commands told, before those commands are forgotten."""
+        """Flush run records and audit entries before a snapshot discards their commands."""
         await self._history.flush()
         await self._audit.flush()
 
@@ -340,7 +340,7 @@ class Daemon(BackgroundParts):
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )
-        if not settings.run_jobs:  # leaders of every release pass over a node under pressure
+        if not settings.run_jobs:  # leaders of every release skip a node under pressure
             probe.withheld = probe.pressure = "configured to run no jobs"
         agent = Agent(
             name=settings.name,
@@ -512,7 +512,7 @@ class Daemon(BackgroundParts):
         try:
             await self._replica.transfer_leadership(timeout_seconds=HANDOVER_SECONDS)
         except CronCordError as error:
-            # Nobody can take over now; the others elect a leader as soon as they can.
+            # No node can take over now; the others will elect a leader when they can.
             log.warning("could not transfer leadership: %s", error)
 
     def _end(self, status: int) -> None:

@@ -1,7 +1,7 @@
-"""What the daemon says about itself on standard error: text for people, or JSON lines.
+"""Daemon log configuration: text or JSON lines on stderr.
 
-Where that is systemd's journal, each line begins with its priority (sd-daemon(3)), so that `journalctl -p
-err` finds errors, and text leaves out the time, which the journal has.
+If stderr is the systemd journal, each line starts with its priority (sd-daemon(3)) so that
+`journalctl -p err` works, and text lines omit the timestamp.
 """
 
 import json
@@ -41,7 +41,7 @@ class _TextLines(logging.Formatter):
         self._stamped = stamped
 
     def format(self, record: logging.LogRecord) -> str:
-        # One line per record, whatever a name or an error holds.
+        # Keep each message on one line, even if a name or an error contains newlines.
         message = record.getMessage().replace("\n", "\\n").replace("\r", "\\r")
         line = f"{record.levelname:<7} {record.name}: {message}"
         if self._stamped:
@@ -52,7 +52,7 @@ class _TextLines(logging.Formatter):
 
 
 class _JournalLines(logging.Formatter):
-    """Puts the priority before each line, also before those of a stack."""
+    """Prefixes every line, including traceback lines, with its syslog priority."""
 
     def __init__(self, form: logging.Formatter) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class _JournalLines(logging.Formatter):
 
 
 def is_journal(descriptor: int, environment: Mapping[str, str]) -> bool:
-    """Whether what is written there goes to systemd's journal: systemd.exec(5), JOURNAL_STREAM."""
+    """Return whether the descriptor is the systemd journal (JOURNAL_STREAM, systemd.exec(5))."""
     try:
         found = os.fstat(descriptor)
     except OSError:
@@ -73,7 +73,7 @@ def is_journal(descriptor: int, environment: Mapping[str, str]) -> bool:
 
 
 def _without_foreign_trace(record: logging.LogRecord) -> bool:
-    """Tell of a request that is no HTTP in one line: whoever sends garbage must not fill the log."""
+    """Log a malformed HTTP request without a traceback, so that garbage cannot flood the log."""
     error = record.exc_info[1] if record.exc_info else None
     if type(error).__module__ == "aiohttp.http_exceptions":
         record.exc_info = None
@@ -88,7 +88,7 @@ def _stamp(record: logging.LogRecord) -> str:
 
 
 def configure_log(level: str, form: Literal["text", "json"]) -> None:
-    """Send everything from `level` up to standard error in the form asked for."""
+    """Send log records at `level` and above to stderr in the given format."""
     handler = LimitedHandler(sys.stderr)
     to_journal = is_journal(2, os.environ)
     lines = _JsonLines() if form == "json" else _TextLines(stamped=not to_journal)

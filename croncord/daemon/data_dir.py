@@ -1,13 +1,13 @@
-"""What the data directory remembers of the node's place in a cluster, besides the journal.
+"""Files in the data directory that record the node's identity and cluster membership.
 
-cluster.secret   the cluster secret, made here or received on joining (mode 0600)
-worker.key       the key of a worker, which has it instead of the cluster secret (mode 0600)
-cluster-ca.pem   the authority of the nodes' certificates, received on joining
-tls/             the CA and the certificate of a member with `tls_auto`
-node.json        who this node is: its name and addresses
-cluster.json     the other nodes as last known, so that a restart needs no --join
-removed.json     this node was removed; its disk must never take part again
-restoring        a restore from a backup has begun here and not ended
+- cluster.secret: the cluster secret, generated here or received on joining (mode 0600)
+- worker.key: a worker's key, which it has instead of the cluster secret (mode 0600)
+- cluster-ca.pem: the CA certificate, received on joining
+- tls/: the CA and the certificate of a member with `tls_auto`
+- node.json: this node's name and addresses
+- cluster.json: the last known other nodes, so that a restart needs no --join
+- removed.json: marks a removed node, whose data must never rejoin the cluster
+- restoring: marks an unfinished restore from a backup
 """
 
 import contextlib
@@ -46,7 +46,7 @@ _OF_MEMBERS: Final = (
     "address",
     "tls",
 )
-"""What only a member keeps."""
+"""Files and directories that only a member has."""
 _SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
 _OTHER_FILES: Final = (
     "runs",
@@ -60,31 +60,32 @@ _OTHER_FILES: Final = (
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster, as this node last knew it."""
+    """The last known cluster membership, stored in cluster.json."""
 
     cluster_id: str = ""
     role: NodeRole | None = None
-    """What this node was let in as; None when nobody had to let it in."""
+    """The role that this node was admitted with; None if it did not join an existing cluster."""
     members: dict[str, str] = {}
     """Raft addresses of the other nodes."""
     urls: tuple[str, ...] = ()
-    """Their web addresses."""
+    """HTTP URLs of the other nodes."""
     disk: str = ""
-    """Names this directory if it is a worker's, or is to be; that of a member has one in its journal."""
+    """Disk ID of a current or future worker. A member's disk ID is in its Raft log."""
     joins_anew: bool = False
-    """Whether it was a worker's and is to be a member's: it founds nothing, whatever the settings say."""
+    """Whether a former worker must join again. It never creates a cluster, whatever its
+    settings."""
     worker_disk: str = ""
-    """The `disk` that it had as a worker, so that it can stay one if it is not admitted as a member."""
+    """Its former `disk`, so that it can remain a worker if it is not admitted as a member."""
     join_token_id: str = ""
-    """The ID of the token that admitted this node, by which `croncord join` recognizes a repetition."""
+    """ID of the token that admitted this node; lets `croncord join` detect a repeated call."""
     awaits_first_start: bool = False
-    """Whether `croncord join` had this node admitted, so that its first start need not ask again."""
+    """Whether `croncord join` already got the node admitted, so its first start need not ask."""
     lost: tuple[str, ...] = ()
-    """Nodes that a person gave up when this one was told to go on alone; still to be removed."""
+    """Nodes that `croncord cluster recover` abandoned and that still have to be removed."""
 
 
 class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
-    """When this node learned that it was removed."""
+    """The contents of removed.json; `at` is when this node learned of its removal."""
 
     name: str
     cluster_id: str
@@ -92,7 +93,7 @@ class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def removal_of(name: str) -> str:
-    """Return what a node says that was removed."""
+    """Return the message that a removed node prints."""
     return (
         f"{name} was removed from the cluster. It has deleted its credentials and is shutting down. "
         "Scripts that are already running on this host keep running."
@@ -100,7 +101,7 @@ def removal_of(name: str) -> str:
 
 
 class DataDir:
-    """Reads and writes those files."""
+    """Access to the identity and membership files in a data directory."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
@@ -114,11 +115,11 @@ class DataDir:
 
     @property
     def has_journal(self) -> bool:
-        """Whether this node has taken part in a cluster, if only its own."""
+        """Whether this node has been a member of a cluster, even a single-node one."""
         return (self._data_dir / "raft" / "journal").exists()
 
     def check_not_removed(self) -> None:
-        """Raise NodeRemoved on the disk of a node that was removed, ConfigError when half restored."""
+        """Raise NodeRemoved for a removed node, and ConfigError after an interrupted restore."""
         if (self._data_dir / RESTORING).exists():
             raise ConfigError(
                 f"a restore was interrupted, so the data in {self._data_dir} is incomplete",
@@ -138,14 +139,14 @@ class DataDir:
         )
 
     def secret(self) -> bytes | None:
-        """Return the secret in the data directory."""
+        """Return the stored cluster secret, if any."""
         try:
             return self.secret_file.read_bytes().strip()
         except FileNotFoundError:
             return None
 
     def make_secret(self) -> bytes:
-        """Return the secret in the data directory, made on first use."""
+        """Return the stored cluster secret, generating it on first use."""
         known = self.secret()
         if known is None:
             known = secrets.token_urlsafe(32).encode()
@@ -153,7 +154,7 @@ class DataDir:
         return known
 
     def keep_secret(self, secret: bytes) -> None:
-        """Store the cluster secret, durably and for this user only."""
+        """Store the cluster secret durably, with mode 0600."""
         write_private(self.secret_file, secret + b"\n")
 
     def worker_key(self) -> OwnKey | None:
@@ -176,11 +177,11 @@ class DataDir:
             write_private(self._key_file, msgspec.json.encode(key))
 
     def keep_authority(self, pem: str) -> None:
-        """Store the authority that the cluster told of."""
+        """Store the CA certificate that the cluster provided."""
         write_private(self.authority_file, pem.encode())
 
     def record(self) -> ClusterRecord:
-        """Return what is known of the cluster; an empty record on a node that was always alone."""
+        """Return the stored membership; empty for a node that has always run alone."""
         try:
             return msgspec.json.decode(self._record_file.read_bytes(), type=ClusterRecord)
         except FileNotFoundError:
@@ -189,21 +190,20 @@ class DataDir:
             raise ConfigError(f"{self._record_file}: {error}") from None
 
     def keep_record(self, record: ClusterRecord) -> None:
-        """Store what is known of the cluster, if it is new."""
+        """Store the membership if it has changed."""
         if record != self.record():
             write_private(self._record_file, msgspec.json.format(msgspec.json.encode(record)))
 
     def place(self) -> KnownPlace:
-        """Return who this node is and where its cluster is, as far as the directory tells.
+        """Return the stored node identity and cluster URLs.
 
-        A directory that an older release wrote has no name of its own in it; what was agreed there
-        tells whose it is.
+        Older releases wrote no node.json, so the name then comes from the replicated state.
         """
         try:
             identity = msgspec.json.decode(self._identity_file.read_bytes(), type=NodeIdentity)
         except FileNotFoundError:
             identity = NodeIdentity(name=self._agreed_name())
-        except NotADirectoryError:  # the start says so of the directory itself
+        except NotADirectoryError:  # startup reports this error for the directory itself
             return unknown_place(self._data_dir)
         except OSError as error:
             raise ConfigError(
@@ -222,26 +222,26 @@ class DataDir:
         try:
             return owner_of(self._data_dir)
         except (StoreError, ValueError) as error:
-            # The start itself says what is wrong with the disk, or that a newer release wrote it; a
-            # node that runs needs no name here.
+            # Startup reports a damaged disk or data from a newer release, and a running node does
+            # not need the name here.
             log.debug("cannot read the node name from %s: %s", self._data_dir, error)
             return ""
 
     def keep_identity(self, identity: NodeIdentity) -> None:
-        """Store who this node is, if it is new."""
+        """Store the node identity if it has changed."""
         content = msgspec.json.format(msgspec.json.encode(identity))
         if not self._identity_file.exists() or self._identity_file.read_bytes() != content:
             write_private(self._identity_file, content)
 
     def settle(self, node: Node | None) -> None:
-        """Forget what was still to be done, when the cluster knows the node that is in it as `node`."""
+        """Clear pending membership changes once the node is registered as `node`."""
         record = self.record()
-        is_told = node is not None and node.role == "worker"  # the voters have yet to let go of it
+        is_told = node is not None and node.role == "worker"  # not yet removed from Raft
         disk = record.disk if is_told else ""
         self.keep_record(msgspec.structs.replace(record, lost=(), disk=disk))
 
     def become_members(self) -> None:
-        """Note that this is a worker's directory no more: whoever starts in it asks to be let in."""
+        """Mark a worker's directory so that the next start joins as a member."""
         record = self.record()
         self.keep_record(
             msgspec.structs.replace(
@@ -260,7 +260,7 @@ class DataDir:
             )
 
     def deregister(self) -> None:
-        """Forget the identity of an ephemeral worker, so that its next start joins again."""
+        """Delete the identity of an ephemeral worker, so that its next start joins again."""
         record = self.record()
         self.keep_record(
             ClusterRecord(cluster_id=record.cluster_id, urls=record.urls, joins_anew=True)
@@ -269,11 +269,10 @@ class DataDir:
 
     @property
     def is_workers(self) -> bool:
-        """Whether this is a worker's directory."""
         return self.record().role == "worker"
 
     def drop_what_members_keep(self) -> None:
-        """Delete the stores of a member in a directory that has become a worker's."""
+        """Delete the stores of a former member that has become a worker."""
         if not self.is_workers:
             return
         for path in (self._data_dir / name for name in _OF_MEMBERS):
@@ -288,7 +287,7 @@ class DataDir:
         return any((self._data_dir / name).exists() for name in _SIGNS_OF_USE)
 
     def move_aside(self, at: datetime) -> Path:
-        """Move the node's files into a new subdirectory, which is returned. Other files stay."""
+        """Move the node's files into a new subdirectory and return its path. Other files stay."""
         target = self._data_dir / f"replaced-{at:%Y%m%dT%H%M%S.%fZ}"
         target.mkdir(mode=0o700)
         # In this order the directory still counts as used if the move is interrupted.
@@ -299,7 +298,7 @@ class DataDir:
         return target
 
     def leave(self, *, name: str, at: datetime) -> None:
-        """Note that this node was removed, and forget the cluster secret; or that it is a worker now."""
+        """Record the node's removal and delete its credentials, or record its change to a worker."""
         record = self.record()
         if record.disk and record.role != "worker":
             self.keep_record(msgspec.structs.replace(record, role="worker"))
@@ -319,12 +318,12 @@ def cluster_secret(settings: Settings, standing: DataDir) -> bytes | None:
 
 
 def place_of(data_dir: Path) -> KnownPlace:
-    """Return what a data directory tells of its node, for `load_settings`."""
+    """Return the stored node identity and cluster URLs, for `load_settings`."""
     return DataDir(data_dir).place()
 
 
 def start_anew(environment: Mapping[str, str]) -> NoReturn:
-    """Have this program begin again in this process, as the data directory has it by now."""
+    """Re-execute this process, so that it starts in the role stored in the data directory."""
     command = [sys.executable, *sys.orig_argv[1:]]
     os.execve(sys.executable, command, environment)  # noqa: S606  # itself
 
@@ -332,7 +331,7 @@ def start_anew(environment: Mapping[str, str]) -> NoReturn:
 def write_private(
     path: Path, content: bytes, *, owner: tuple[int, int] | None = None, mode: int | None = None
 ) -> None:
-    """Replace a file as a whole and durably. Without `mode`, only its owner can read it.
+    """Replace a file atomically and durably. Without `mode`, only its owner can read it.
 
     `owner` is a user ID and a group ID, and applies only if root writes the file.
     """

@@ -1,4 +1,4 @@
-"""`croncord demo`: a whole cluster on this machine, with sample jobs, that leaves nothing behind."""
+"""`croncord demo`: a temporary local cluster with sample jobs."""
 
 import argparse
 import asyncio
@@ -72,7 +72,6 @@ SAMPLES: tuple[dict[str, Any], ...] = (
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add the command `demo`."""
     parser = nouns.add_parser(
         "demo",
         help="run a local demo cluster with sample jobs",
@@ -91,7 +90,7 @@ def _demo(args: argparse.Namespace) -> int:
 
 
 async def run_demo(count: int) -> int:
-    """Run `count` nodes until TERM or INT; returns the exit status."""
+    """Run `count` nodes until SIGTERM or SIGINT, and return the exit status."""
     ended = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -112,7 +111,7 @@ async def run_demo(count: int) -> int:
 
 
 class _DemoCluster:
-    """The nodes, as processes of this program."""
+    """The demo nodes, each in its own subprocess."""
 
     def __init__(self, directory: Path, count: int) -> None:
         self._directory = directory
@@ -163,7 +162,7 @@ class _DemoCluster:
                         stdout=log,
                         stderr=log,
                         env=environment,
-                        # Ctrl-C is for this process: it ends the nodes in order.
+                        # Only this process gets Ctrl-C, so that it can stop the nodes cleanly.
                         start_new_session=True,
                     )
                 )
@@ -193,7 +192,7 @@ class _DemoCluster:
         return " | ".join(log.read_text(errors="replace").strip()[-300:] for log in logs)
 
     async def fill(self) -> None:
-        """Create the sample jobs and start some, so that there is something to see."""
+        """Create the sample jobs and start some of them."""
         async with self._client() as client:
             for sample in SAMPLES:
                 await client.put(f"/api/v1/jobs/{sample['name']}", sample)
@@ -212,7 +211,7 @@ class _DemoCluster:
         _say("Press Ctrl-C to stop the demo and delete its data.")
 
     async def watch(self, ended: asyncio.Event) -> None:
-        """Wait for the signal; say when a node ends, as it does when somebody tries kill -9."""
+        """Wait for the stop signal, and report any node that exits, for example after kill -9."""
         waits = {asyncio.create_task(ended.wait())}
         names = {}
         for arguments, process in zip(self._arguments, self._processes, strict=True):
@@ -230,9 +229,9 @@ class _DemoCluster:
             task.cancel()
 
     async def stop(self) -> None:
-        """End running scripts, then the nodes."""
+        """Kill the running scripts, then stop the nodes."""
         with contextlib.suppress(CronCordError):
-            # Without a majority this cannot be agreed; the scripts are ended below all the same.
+            # This fails without a quorum; the scripts are still killed below.
             async with self._client() as client, asyncio.timeout(STOP_SECONDS / 2):
                 for name in [sample["name"] for sample in SAMPLES]:
                     await client.delete(f"/api/v1/jobs/{name}", {"kill": "true"})
@@ -253,7 +252,7 @@ class _DemoCluster:
 
 
 def _port(wanted: int) -> int:
-    """Return the wanted port of the loopback, or a free one when it is taken."""
+    """Return the wanted loopback port, or a free one if it is in use."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

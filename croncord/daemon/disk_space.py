@@ -1,8 +1,8 @@
-"""Room on the disk for what a node must write, and the start of a node that finds none.
+"""Emergency disk space reserve, and the free space check at startup.
 
-A running node keeps some room in a file and gives it up when its disk is full, so that its journal goes on
-until a person has made room. A start on a full disk cannot succeed: it says so and ends, or waits where a
-service manager would only repeat it.
+A running node reserves space in a file and releases it when the disk is full, so that it can still
+write its Raft log until an operator frees space. On a full disk, startup fails with an error, or
+waits if a service manager would only restart it.
 """
 
 import asyncio
@@ -24,20 +24,20 @@ from croncord.text.os_errors import os_error_text
 LOOK_SECONDS: Final = 5.0
 START_BYTES: Final = 8 * 1024 * 1024
 START_SHARE: Final = 1 / 32
-"""So much of the disk is enough where that is less."""
+"""Fraction of the disk that suffices if it is less than `START_BYTES`."""
 
 log = logging.getLogger(__name__)
 
 
 class DiskRoom:
-    """The room on the disk of a data directory."""
+    """Manages free space on the disk of a data directory."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._reserve = Reserve(data_dir, NODE_BYTES)
 
     def make_room(self) -> bool:
-        """Give up what is kept; whether there was anything. Any thread may call it."""
+        """Release the reserve, and return whether there was one. Thread-safe."""
         is_there = self._reserve.give_up()
         if is_there:
             log.error(
@@ -47,7 +47,7 @@ class DiskRoom:
         return is_there
 
     async def wait_for_start(self, manager: ServiceManager) -> None:
-        """Return when there is room for a start. Raises StoreError unless a service manager waits."""
+        """Wait for enough space to start. Without a service manager, raise StoreError instead."""
         is_told = False
         while refusal := self._refusal():
             if not manager.is_there:
@@ -77,16 +77,16 @@ class DiskRoom:
         )
 
     async def keep(self) -> None:
-        """Keep some room as soon as there is enough, and a place for temporary files; cancel to stop."""
+        """Allocate the reserve when possible and keep a usable temp directory; cancel to stop."""
         while True:
             await asyncio.to_thread(self._place_temporary_files)
             await asyncio.to_thread(self._reserve.take)
             await asyncio.sleep(LOOK_SECONDS)
 
     def _place_temporary_files(self) -> None:
-        """Point `tempfile`, which uploads and command channels use, at a directory that has room.
+        """Point `tempfile`, used by uploads and command channels, at a directory with space.
 
-        The data directory comes last: an alert must still go out when its disk is full.
+        The data directory comes last: alerts must still be sent when its disk is full.
         """
         fallback = str(self._data_dir)
         place = str(next(usable_temp_dirs(), fallback))
@@ -100,7 +100,7 @@ class DiskRoom:
 
 @contextlib.contextmanager
 def explained(data_dir: Path) -> Iterator[None]:
-    """Say of a file that cannot be read or written at the start which one it is, and what to do."""
+    """Convert a file error during startup into a StoreError with the path and a hint."""
     try:
         yield
     except OSError as error:

@@ -14,10 +14,10 @@ from croncord.state.state import Outcome
 
 
 class HistoryWriter:
-    """A listener of the replica.
+    """A replica listener that writes run records to the run history.
 
-    No command repeats the recent records of a snapshot. The run history usually has them already,
-    so they are compared with it in the background and written only if they differ.
+    No command replays the recent records of a snapshot. The run history usually has them already,
+    so they are compared in the background and written only if they differ.
     """
 
     def __init__(self, ledger: RunLedger, replica: Replica) -> None:
@@ -38,7 +38,10 @@ class HistoryWriter:
             await self._store_snapshots()
 
     async def flush(self) -> None:
-        """Return when all records so far are on disk. Raises StoreError if they never will be."""
+        """Wait until all records so far are on disk.
+
+        Raises StoreError if they cannot be written.
+        """
         await self._store_snapshots()
         await self._ledger.flush()
 

@@ -1,4 +1,4 @@
-"""How a machine that belongs to nothing yet asks to be let into a cluster."""
+"""Client side of the join protocol."""
 
 import logging
 import ssl
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 PATH: Final = "internal/v1/join"
 RETRY_SECONDS: Final = 1.0
 CONFLICT_SECONDS: Final = 20.0
-"""A machine that was wiped may come back before the others have noticed that it was gone."""
+"""A wiped host may rejoin before the cluster has marked its old node as down."""
 ANSWER_SECONDS: Final = 20.0
 PROBE_SECONDS: Final = 5.0
 ANSWER_BYTES_MAX: Final = 1024 * 1024
@@ -42,32 +42,32 @@ class _Refused(Exception):
 
     @property
     def may_end(self) -> bool:
-        """Whether the same request may succeed later. No release has a status for clock skew."""
+        """Whether a retry may succeed. No release has a dedicated status for clock skew."""
         return self.status in _TEMPORARY or (
             self.status == _UNAUTHORIZED and "clock" in self.message
         )
 
 
 class Joiner:
-    """Asks the nodes it was told of, in turn, until one lets it in or says why not."""
+    """Sends the join request to each URL in turn until a node accepts or rejects it."""
 
     def __init__(
         self, urls: Sequence[str], request: JoinRequest, *, clock: Clock, token: str, secret: bytes
     ) -> None:
-        """Take the token, or the cluster secret. Raises ConfigError."""
+        """Authenticate with the join token or the cluster secret. Raises ConfigError."""
         self._urls = urls
         self._clock = clock
         self._call = JoinCall(request, now_ms=milliseconds(clock.now()), token=token, secret=secret)
         self._told = ""
 
     async def run(self) -> JoinAnswer:
-        """Return what the cluster told. Waits as long as no node answers or nobody leads.
+        """Return the join response, retrying while no node responds or there is no leader.
 
-        Raises ConfigError when this machine is refused.
+        Raises ConfigError if the request is rejected, or StartBlocked if a later retry may succeed.
         """
         give_up_at = self._clock.monotonic() + CONFLICT_SECONDS
-        # The answer is sealed for us with a key made from the token or the secret. The certificate
-        # cannot be checked yet: its authority is in the answer.
+        # The response is encrypted with a key derived from the token or the secret. The certificate
+        # cannot be verified yet, because its CA is in the response.
         async with _unverified_session(ANSWER_SECONDS) as session:
             while True:
                 for url in self._urls:
@@ -158,7 +158,7 @@ class _Problem(msgspec.Struct):
 
 
 def _problem(body: bytes, status: int) -> tuple[str, str]:
-    """Return what went wrong in an answer, and the next step."""
+    """Return the message and hint of an error response."""
     try:
         told = msgspec.json.decode(body, type=_Problem)
     except msgspec.MsgspecError:

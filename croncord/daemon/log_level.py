@@ -1,4 +1,4 @@
-"""How much this node says about itself: what its settings say, or what was agreed on for a while."""
+"""The daemon log level: from the settings, or a runtime override in the replicated state."""
 
 import asyncio
 import logging
@@ -12,28 +12,28 @@ from croncord.state.port import AgreedState
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS: Final = 60.0
-"""The clock is looked at so often: it may be corrected meanwhile."""
+"""Maximum time between expiry checks, because the clock may be adjusted."""
 
 
 class LevelInForce:
-    """The level of the root logger, from both."""
+    """Sets the level of the root logger from the settings and the runtime override."""
 
     def __init__(self, settings_level: str, clock: Clock) -> None:
-        """Begin with the level of the settings, which is in force already."""
+        """Start with the configured level, which must already be in effect."""
         self._settings_level = settings_level
         self._clock = clock
         self._in_force = settings_level
         self._changed = asyncio.Event()
         self._over: tuple[datetime, float] | None = None
-        """An end that was agreed, and when that is by the monotonic clock: the other may be set."""
+        """The override's expiry in wall time, and in monotonic time in case the clock is set."""
 
     def settings_say(self, level: str) -> None:
-        """Note the level that the settings have put in force; an agreed one goes before it."""
+        """Record a level that reloaded settings have applied. An override takes precedence."""
         self._settings_level = self._in_force = level
         self._changed.set()
 
     async def follow(self, name: str, replica: AgreedState) -> None:
-        """Do what is agreed for this node, until its time is over; cancel to stop."""
+        """Apply this node's runtime overrides until they expire; cancel to stop."""
         stop = replica.subscribe(lambda *_applied: self._note(name, replica))
         try:
             while True:
@@ -51,7 +51,7 @@ class LevelInForce:
             self._changed.set()
 
     def _look(self, name: str, replica: AgreedState) -> float | None:
-        """Put the right level in force; returns after how many seconds to look again."""
+        """Apply the current level, and return the seconds until the next check."""
         node = replica.state.nodes.get(name)
         until = node.log_level_until if node else None
         left = None if until is None else self._seconds_until(until)

@@ -1,4 +1,4 @@
-"""Everything that looks after outputs and ledger rows on a node, built and started together."""
+"""Setup of a member's background tasks for run logs and run history."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Final
@@ -29,7 +29,7 @@ RETRY_SECONDS: Final = 1.0
 
 
 class OutputParts:
-    """The parts of one node that keep copies, agree on lost outputs, delete, and look for damage."""
+    """The components that replicate, recover, expire and scrub run logs and run records."""
 
     def __init__(
         self,
@@ -44,9 +44,10 @@ class OutputParts:
         address_of: Callable[[str], str | None],
         other_addresses: Callable[[], Mapping[str, str]],
     ) -> None:
-        """`ages` tells by what time something is too old to be kept.
+        """Build the components without starting them.
 
-        `other_addresses` gives the addresses of all other members, by name.
+        `ages` is the clock for retention. `other_addresses` returns the URLs of the other members,
+        by name.
         """
         self._replica = replica
         self._clock = clock
@@ -89,7 +90,7 @@ class OutputParts:
         self._local = local
 
     def figures(self) -> Iterable[Family]:
-        """Return what metrics tell about outputs."""
+        """Return the run log metrics."""
         gaps = self._local.gaps.totals
         copying = self._replicator.fetching | self._replicator.missing
         return (
@@ -127,7 +128,7 @@ class OutputParts:
         )
 
     def start(self) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
-        """Begin to keep copies; yields the work to be done in the background, by name."""
+        """Start log replication, and yield the background tasks with their names."""
         self._stop_keeping = self._keeper.start()
         yield "output-closer", self._closer.run()
         yield "output-returning", self._returning.run()
@@ -139,7 +140,7 @@ class OutputParts:
         yield "scrub", self._scrub.run()
 
     async def stop(self) -> None:
-        """Stop keeping copies; the background work is ended by who runs it."""
+        """Stop log replication. The caller must cancel the background tasks."""
         self._stop_keeping()
         await self._replicator.stop()
 

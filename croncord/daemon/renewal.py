@@ -1,7 +1,7 @@
-"""What a running node takes up without a restart: its certificate and its log level.
+"""Reload of the TLS certificate and the log level without a restart.
 
-SIGHUP reloads both. An automatic certificate is renewed when it is due. A certificate that is about to
-expire causes one warning a day.
+SIGHUP reloads both. An automatic certificate is renewed when it is due. A certificate that is about
+to expire causes one warning a day.
 """
 
 import asyncio
@@ -30,9 +30,10 @@ _DAY_SECONDS: Final = 86400
 
 
 def node_tls(settings: Settings, clock: Clock, *, told_authority: Path) -> NodeTls | None:
-    """Return this node's certificate in use; None without one, or before its authority is known.
+    """Load the configured certificate; None if there is none or its CA is not known yet.
 
-    `told_authority` is where a node that joined keeps what it was told. Raises ConfigError.
+    `told_authority` is the file in which a node stores the CA that it received on joining. Raises
+    ConfigError.
     """
     if settings.tls_cert is None or settings.tls_key is None:
         return None
@@ -56,7 +57,7 @@ def _identity(settings: Settings) -> Identity:
 
 
 def leave_authority(data_dir: Path, tls: NodeTls | None) -> None:
-    """Leave the authority for the command line on this machine; take it away without TLS."""
+    """Write ca.pem for the CLI on this host, or delete it if TLS is not required."""
     path = data_dir / "ca.pem"
     if tls is None or not tls.required:
         path.unlink(missing_ok=True)
@@ -68,7 +69,7 @@ def leave_authority(data_dir: Path, tls: NodeTls | None) -> None:
 
 
 class Renewal:
-    """Follows HUP, and the certificate's age."""
+    """Handles SIGHUP and certificate expiry."""
 
     def __init__(
         self,
@@ -79,9 +80,10 @@ class Renewal:
         manager: ServiceManager | None = None,
         on_log_level: Callable[[str], None] = lambda _level: None,
     ) -> None:
-        """`reread` reads all settings from where they came from at the start.
+        """Set up the reload callbacks.
 
-        `manager` is told when that begins and ends, `on_log_level` which level was put in force.
+        `reread` reloads all settings from their original sources. `manager` is notified when a
+        reload starts and ends, and `on_log_level` receives the level that was applied.
         """
         self._on_log_level = on_log_level
         self._manager = manager or ServiceManager()
@@ -97,11 +99,11 @@ class Renewal:
         leave_authority(self._data_dir, tls)
 
     def listen(self) -> None:
-        """React to HUP from now on."""
+        """Install the SIGHUP handler."""
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.renew)
 
     def renew(self) -> None:
-        """Take up what changed; what is wrong is logged and changes nothing."""
+        """Reload the settings and the certificate. Errors are logged and keep the old values."""
         self._manager.reloading(self._clock.monotonic())
         self._read_settings()
         self._issue_certificate()
@@ -140,7 +142,7 @@ class Renewal:
             log.error("could not reload the TLS certificate; keeping the old one: %s", _told(error))  # noqa: TRY400
 
     def figures(self) -> Iterable[Family]:
-        """Return how long the certificate is good for; nothing without one."""
+        """Return the certificate expiry metric; empty without a certificate."""
         if self._tls is None:
             return ()
         left = self._tls.seconds_left(self._clock.now())
@@ -148,7 +150,7 @@ class Renewal:
         return [gauge("croncord_certificate_expires_seconds", about, left)]
 
     async def watch_age(self) -> None:
-        """Renew an automatic certificate, and warn daily before any expires; cancel to stop."""
+        """Renew an automatic certificate when due, and warn daily near expiry; cancel to stop."""
         for hour in count():
             if self._issue_certificate():
                 self._read_certificate()

@@ -15,7 +15,7 @@ _CHARACTERS_MAX: Final = 1000
 
 @dataclass(slots=True)
 class _Window:
-    """The records of one kind since the first of them."""
+    """Counts similar log records since the first of them."""
 
     ends_at: float
     logger: str
@@ -27,7 +27,7 @@ class _Window:
 
 
 class LimitedHandler(logging.StreamHandler[TextIO]):
-    """Writes the same warning once per window. The count follows with the first record after it."""
+    """Writes a repeated warning once per window. The first record after it prints the count."""
 
     def __init__(self, stream: TextIO, monotonic: Callable[[], float] = time.monotonic) -> None:
         super().__init__(stream)

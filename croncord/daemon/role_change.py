@@ -1,8 +1,8 @@
-"""How a member that is started with `--role worker` becomes one.
+"""Conversion of a member to a worker, when it is started with `--role worker`.
 
-It goes on as a member until the others are a majority without it and hold all that it holds. Then it
-takes no new runs and sees through those that it has. One command makes its name that of a worker with
-another directory. When the voters have let go of it, the program begins anew as a worker.
+It remains a member until the others have a quorum without it and copies of all its data. Then it
+stops accepting runs and finishes its active ones. A single command registers its name as a worker
+with a new disk ID. Once it is removed from the Raft group, the process restarts as a worker.
 """
 
 import logging
@@ -38,7 +38,7 @@ async def become_worker(
     standing: DataDir,
     clock: Clock,
 ) -> None:
-    """Return when the cluster has agreed on it; until then the log says what it waits for."""
+    """Return once the role change is committed. Until then, log what blocks it."""
 
     async def check() -> None:
         membership.check_may_leave()
@@ -64,7 +64,7 @@ async def become_worker(
 
 
 async def _repeat(step: Callable[[], Awaitable[None]], clock: Clock) -> None:
-    """Try again until it succeeds."""
+    """Retry until the step succeeds."""
     told = ""
     while True:
         try:

@@ -1,8 +1,7 @@
-"""Tells systemd, or whoever started this daemon, how it is: sd_notify(3) in plain socket code.
+"""An sd_notify(3) client that reports the daemon's state to systemd.
 
-Datagrams of `NAME=value` lines go to the socket that NOTIFY_SOCKET names. Nobody answers, and nobody is
-waited for. What cannot be sent, because the other end has not read for a while, is left out; `ready` and
-`status` are owed then, and told with the next `settle`.
+It sends datagrams of `NAME=value` lines to NOTIFY_SOCKET and never blocks. If the socket's buffer
+is full, the message is dropped; the next `settle` resends a dropped `ready` or `status`.
 """
 
 import logging
@@ -17,13 +16,13 @@ _STATUS_CHARACTERS_MAX: Final = 300
 
 
 class ServiceManager:
-    """The other end of NOTIFY_SOCKET; without one, everything here does nothing."""
+    """The service manager behind NOTIFY_SOCKET. Without a socket, nothing is sent."""
 
     def __init__(self, address: str = "", *, watchdog_seconds: float = 0.0) -> None:
-        """Take the path of the socket, or `@name` of an abstract one."""
+        """Take the socket's path, or `@name` for an abstract socket."""
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
         self.watchdog_seconds = watchdog_seconds
-        """Within so many seconds it wants to hear `alive` again, 0 for never."""
+        """Maximum interval between calls of `alive`; 0 if the watchdog is off."""
         self.was_told_ready = False
         self._owes_ready = False
         self._status = ""
@@ -32,7 +31,7 @@ class ServiceManager:
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> Self:
-        """Read what is meant for the process `pid`, and take it away: children are not meant."""
+        """Read the variables for process `pid`, and remove them so that no child inherits them."""
         address = environment.pop("NOTIFY_SOCKET", "")
         interval = environment.pop("WATCHDOG_USEC", "")
         meant_for = environment.pop("WATCHDOG_PID", "") or str(pid)
@@ -43,47 +42,45 @@ class ServiceManager:
 
     @property
     def is_there(self) -> bool:
-        """Whether anybody wants to know."""
+        """Whether a notification socket is configured."""
         return bool(self._address)
 
     def ready(self) -> None:
-        """Say that the start, or the reloading, is done."""
+        """Report that startup or a reload has finished."""
         self.was_told_ready = True
         self._owes_ready = True
         self.settle()
 
     def settle(self) -> None:
-        """Say again what should be known and could not be sent."""
+        """Send any pending ready or status message."""
         if self._owes_ready and self._tell("READY=1"):
             self._owes_ready = False
         if self._told_status != self._status and self._tell(f"STATUS={self._status}"):
             self._told_status = self._status
 
     def reloading(self, monotonic_seconds: float) -> None:
-        """Say that settings are read again; `ready` ends that."""
+        """Report that a reload has started; `reloaded` ends it."""
         if self.was_told_ready:
             stamp = int(monotonic_seconds * MICROSECONDS)
             self._tell("RELOADING=1", f"MONOTONIC_USEC={stamp}")
 
     def reloaded(self) -> None:
-        """Say that reading again is done."""
         if self.was_told_ready:
             self.ready()
 
     def stopping(self) -> None:
-        """Say that the daemon ends, of itself or because it was told to."""
         self._tell("STOPPING=1")
 
     def alive(self) -> None:
-        """Say that all is well; to be repeated within `watchdog_seconds`."""
+        """Send a watchdog keep-alive. It must be repeated within `watchdog_seconds`."""
         self._tell("WATCHDOG=1")
 
     def starting(self, seconds: float) -> None:
-        """Ask for so many seconds more from now on: the start goes on, and takes its time."""
+        """Extend the startup timeout to `seconds` from now."""
         self._tell(f"EXTEND_TIMEOUT_USEC={int(seconds * MICROSECONDS)}")
 
     def status(self, sentence: str) -> None:
-        """Say in a line how the daemon is, for `systemctl status`; told when it changes."""
+        """Set the line that `systemctl status` shows. It is sent only when it changes."""
         self._status = " ".join(sentence.split())[:_STATUS_CHARACTERS_MAX]
         self.settle()
 

@@ -28,7 +28,7 @@ from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocke
 from croncord.node.host.daemon_process import raise_open_files
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
-"""With Python's 700 what a crowd of runs holds for some seconds is looked through again and again."""
+"""GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
 
 _EXAMPLES = """examples:
   croncord serve
@@ -56,7 +56,6 @@ that a port is in use or an address is not assigned yet, for example."""
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add the command `serve`."""
     parser = nouns.add_parser(
         "serve",
         help="run a node in the foreground",
@@ -334,7 +333,7 @@ def _serve(args: argparse.Namespace) -> int:
 
 
 def _run_node(args: argparse.Namespace) -> int:
-    faulthandler.enable()  # a watchdog ends a stuck process by SIGABRT: where was it stuck?
+    faulthandler.enable()  # print tracebacks when the watchdog sends SIGABRT
     try:
         settings = read_settings(args)
         check_not_started_by_root(settings.data_dir, sys.argv[1:])
@@ -342,13 +341,13 @@ def _run_node(args: argparse.Namespace) -> int:
         return _tell(error)
     configure_log(settings.log_level, settings.log_format)
     raise_open_files()
-    at_once = partial(print, flush=True)  # also where standard output is a file or a journal
+    at_once = partial(print, flush=True)  # even if stdout is a file or the journal
     standing = DataDir(settings.data_dir)
     environment = dict(os.environ)
     try:
         was_worker = _starts_as_worker(settings, standing)
         run = _node_of(settings, standing)
-        gc.freeze()  # the program stays: to look through it for garbage holds up every request
+        gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, say=at_once, reread=partial(read_settings, args)))
         if standing.is_workers and not was_worker:
@@ -356,7 +355,7 @@ def _run_node(args: argparse.Namespace) -> int:
     except CronCordError as error:
         status = _tell(error)
     if status == NodeRemoved.exit_code:
-        # systemd takes an end before this for a failed start, also with a status of success.
+        # systemd treats an exit before READY=1 as a failed start, even with a success status.
         ServiceManager.from_environment(environment, os.getpid()).ready()
     return status
 
@@ -366,9 +365,10 @@ def _starts_as_worker(settings: Settings, standing: DataDir) -> bool:
 
 
 def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[Any, Any, int]]:
-    """Return what runs a member or a worker, loading no more than that takes.
+    """Return the entry point for a member or a worker, importing only what it needs.
 
-    One that is given the other role begins in the one that it has, and changes when it can.
+    A node that is configured with the other role starts in its current one, and switches when it
+    can.
     """
     if _starts_as_worker(settings, standing):
         from croncord.daemon.worker import serve_worker  # noqa: PLC0415  # see above
@@ -399,7 +399,7 @@ def _check_config(args: argparse.Namespace) -> int:
 
 
 def _tell(error: CronCordError) -> int:
-    """Say why the node does not run, to the journal as an error; returns the exit status."""
+    """Report a fatal error, with error priority in the journal, and return the exit status."""
     if is_journal(2, os.environ):
         sys.stderr.write("<3>")
     status = report(error)

@@ -1,4 +1,4 @@
-"""Rows and outputs that no other node holds: asked before a node's stores go for good."""
+"""Check for data that exists only on this node, before its stores are deleted."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -16,11 +16,11 @@ ROWS_AT_ONCE: Final = 200
 KEYS_AT_ONCE: Final = 500
 
 _Days = Mapping[str, tuple[int, int]]
-"""Number and checksum of the rows of each day."""
+"""Record count and checksum for each day."""
 
 
 class OnlyHere:
-    """Compares this node's stores with those of the others."""
+    """Compares this node's stores with those of the other members."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class OnlyHere:
         self._other_addresses = other_addresses
 
     async def check(self) -> None:
-        """Raise Conflict when something would be lost with this node's stores."""
+        """Raise Conflict if deleting this node's stores would lose data."""
         for days, ask, what in (
             (await self._ledger.days(), self._peers.ledger_days, "run records"),
             (await self._audit.days(), self._peers.audit_days, "audit log entries"),
@@ -57,12 +57,12 @@ class OnlyHere:
             )
 
     async def _lacking(self, own: _Days, ask: Callable[[str], Awaitable[_Days]]) -> set[str]:
-        """Return the days of which no other node has as many rows."""
+        """Return the days for which no other node has as many records."""
         lacking = set(own)
         for address in self._other_addresses().values():
             try:
                 theirs = await ask(address)
-            except CronCordError:  # what it holds does not count while it does not answer
+            except CronCordError:  # an unreachable node's copies do not count
                 continue
             lacking = {day for day in lacking if theirs.get(day, (0, 0))[0] < own[day][0]}
         return lacking
@@ -90,7 +90,7 @@ class OnlyHere:
             asked = list(own)
             try:
                 held = await self._peers.logs_held(address, asked) if asked else []
-            except CronCordError:  # likewise
+            except CronCordError:  # an unreachable node's copies do not count
                 continue
             for key, theirs in zip(asked, held, strict=True):
                 if theirs is not None and _is_as_good(theirs, own[key]):
@@ -99,7 +99,7 @@ class OnlyHere:
 
 
 def _outputs_of(run: Run) -> Iterator[LogKey]:
-    for number in range(run.attempt + 1):  # under 0 are the files that it was given
+    for number in range(run.attempt + 1):  # attempt 0 holds the input files
         key = LogKey(run.id, number)
         yield from (key, key.files)
 

@@ -1,8 +1,8 @@
-"""Says once in a while that this node is alive, and how it is, to the service manager.
+"""Periodic keep-alives and status updates for the systemd watchdog.
 
-It runs on the event loop, so a loop that is stuck falls silent, and the service manager's watchdog
-ends the process. It falls silent on purpose when the consensus thread is stuck or gone. A node that
-has no leader, or waits to be let in, is alive: restarting it would help nobody.
+The task runs on the event loop, so a blocked loop sends no keep-alives and systemd kills the
+process. They also stop when the Raft thread is stuck or has exited. A node that has no leader or is
+waiting to join counts as alive, because a restart would not help.
 """
 
 import logging
@@ -18,13 +18,13 @@ log = logging.getLogger(__name__)
 LOOK_SECONDS: Final = 5.0
 EXTEND_SECONDS: Final = 60.0
 PATIENCE_SECONDS: Final = 5.0
-"""How long a start may wait for others before it counts as done."""
+"""How long startup may wait for other nodes before it is reported as complete."""
 STUCK_SECONDS: Final = 60.0
-"""A consensus thread that has not gone round for so long is stuck; it may wait for a slow disk."""
+"""A Raft thread that makes no progress for this long is stuck. Allows for a slow disk."""
 
 
 class Watchdog:
-    """One loop from the first step of the start to the last of the stop."""
+    """The keep-alive loop, which runs from the beginning of startup to the end of shutdown."""
 
     def __init__(self, manager: ServiceManager, clock: Clock) -> None:
         self._manager = manager
@@ -35,11 +35,11 @@ class Watchdog:
         self._was_working = True
 
     def watch(self, is_working: Callable[[], bool]) -> None:
-        """Fall silent from now on while this says no."""
+        """Suspend keep-alives whenever `is_working` returns False."""
         self._is_working = is_working
 
     def serving(self, describe: Callable[[], str]) -> None:
-        """End the start: the node serves its address. `describe` says how it is from now on."""
+        """Report that startup is complete. From now on, `describe` provides the status line."""
         self._describe = describe
         if not self._manager.was_told_ready:
             self._manager.ready()
@@ -47,9 +47,9 @@ class Watchdog:
 
     @contextmanager
     def waiting(self, for_what: str) -> Iterator[None]:
-        """Within this the start may wait for others as long as they please.
+        """Mark a startup step that may wait indefinitely for other nodes.
 
-        After a few seconds the service manager is told that the node has started: its own part is done.
+        After `PATIENCE_SECONDS`, the node is reported as started anyway.
         """
         self._waits_for, self._waits_since = for_what, self._clock.monotonic()
         try:
@@ -58,9 +58,9 @@ class Watchdog:
             self._waits_for = ""
 
     def ending(self, *, changes_role: bool = False) -> None:
-        """Begin the stop, in which the consensus thread ends too.
+        """Report the start of shutdown, during which the Raft thread exits.
 
-        One that changes its role goes on in the same process: that is no stop for the service manager.
+        A role change continues in the same process, so it is not reported as a stop.
         """
         self._is_working = lambda: True
         self._describe = lambda: (
@@ -71,7 +71,7 @@ class Watchdog:
         self._manager.status(self._describe())
 
     async def run(self) -> None:
-        """Tell for ever; cancel to stop."""
+        """Send keep-alives and status updates; cancel to stop."""
         period_seconds = LOOK_SECONDS
         if self._manager.watchdog_seconds:
             period_seconds = min(LOOK_SECONDS, self._manager.watchdog_seconds / 4)

@@ -1,7 +1,7 @@
-"""A worker: a machine that only runs jobs. It holds no state, no outputs and no address of its own.
+"""The worker daemon: runs jobs, stores no cluster data and listens on no port.
 
-The same agent as on a member works on it, with what it needs of the cluster behind one connection. It
-imports little, so that it costs little.
+It uses the same agent as a member, and reaches the cluster through a single connection. It imports
+few modules to keep its footprint small.
 """
 
 import asyncio
@@ -59,9 +59,9 @@ _MEMBER_ROLES: Final = ("voter", "observer")
 async def serve_worker(
     settings: Settings, *, say: Callable[[str], None], reread: Callable[[], Settings]
 ) -> int:
-    """Run a worker until TERM or INT; returns the exit status. `reread` is for HUP.
+    """Run a worker until SIGTERM or SIGINT, and return the exit status.
 
-    Raises ConfigError, StoreError.
+    `reread` reloads the settings on SIGHUP. Raises ConfigError, StoreError.
     """
     configure_log(settings.log_level, settings.log_format)
     with prepare_data_dir(settings.data_dir), noting_failure(settings.data_dir, SystemClock().now):
@@ -80,13 +80,13 @@ async def serve_worker(
 
 
 def _has_only_token(settings: Settings, standing: DataDir) -> bool:
-    """Whether a worker has lost its key, and was given a join token to get a new one."""
+    """Return whether a worker has lost its key and has a join token to get a new one."""
     has_credential = standing.worker_key() or cluster_secret(settings, standing)
     return not has_credential and bool(settings.read_join_token())
 
 
 async def _join(settings: Settings, standing: DataDir) -> NoReturn:
-    """Have the cluster let this machine in, then start anew: what only that takes is let go of."""
+    """Join the cluster, then re-execute to drop the modules that only joining needs."""
     from croncord.daemon.cluster_entry import join  # noqa: PLC0415  # see above
     from croncord.daemon.renewal import node_tls  # noqa: PLC0415  # likewise
 
@@ -96,14 +96,14 @@ async def _join(settings: Settings, standing: DataDir) -> NoReturn:
             hint="Specify a member of the cluster: --join http://HOST:8470",
         )
     clock = SystemClock()
-    node_tls(settings, clock, told_authority=standing.authority_file)  # what cannot be used is told
+    node_tls(settings, clock, told_authority=standing.authority_file)  # fail early on bad files
     await join(settings, standing, clock)
     log.info("%s joined the cluster", settings.name)
     start_anew(os.environ)
 
 
 def _note_who_it_is(settings: Settings, standing: DataDir) -> None:
-    """Have the directory know its name, and itself: a start may have ended before that."""
+    """Store the node name and disk ID, which an interrupted start may not have written."""
     record = standing.record()
     if not record.disk:
         standing.keep_record(msgspec.structs.replace(record, disk=secrets.token_hex(8)))
@@ -112,7 +112,7 @@ def _note_who_it_is(settings: Settings, standing: DataDir) -> None:
 
 
 class _LateVault:
-    """Opens secrets; what that takes is loaded for the first job that has any."""
+    """A vault that defers its imports until the first job with secrets."""
 
     def __init__(self, secret: bytes, accepted: Sequence[bytes]) -> None:
         self._secret, self._accepted = secret, accepted
@@ -141,7 +141,7 @@ class _LateVault:
 
 
 class Worker:
-    """The parts of a worker."""
+    """The components of a worker node."""
 
     def __init__(
         self,
@@ -214,7 +214,7 @@ class Worker:
         self._over: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     def _read_credentials(self) -> WorkerCredentials:
-        """Raise ConfigError if they do not suffice for the role that this worker is to have."""
+        """Return the credentials. Raises ConfigError if they do not suffice for the node's role."""
         settings, standing = self._settings, self._standing
         key, secret = standing.worker_key(), cluster_secret(settings, standing)
         if key is None and secret is None:
@@ -250,7 +250,7 @@ class Worker:
         return msgspec.structs.replace(vitals, has_cluster_secret=bool(has_secret))
 
     async def run(self) -> int:
-        """Work until told to end; scripts go on then."""
+        """Run until stopped, and return the exit status. Running scripts continue."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._end)
@@ -268,13 +268,13 @@ class Worker:
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
             for part in parts:
                 if part.done():
-                    part.result()  # it broke: none ends by itself
+                    part.result()  # raises, because these tasks end only on failure
             return await self._over
         finally:
             liveness.ending(changes_role=self.starts_again)
             await self._agent.drain(timeout_seconds=DRAIN_SECONDS)
             await self._deregister()
-            for part in (*parts, watching):  # the agent first: it may have something to say
+            for part in (*parts, watching):  # the agent first: it may still have to report
                 part.cancel()
                 await asyncio.wait([part])
             await self._outputs.stop()
@@ -291,7 +291,7 @@ class Worker:
         return parts
 
     async def _become_member(self) -> None:
-        """Take no new runs, see through those in hand, and have the next start join as a member."""
+        """Stop accepting runs, finish the active ones, and restart to join as a member."""
         self._probe.withheld = "about to become a member"
         log.info(
             "this worker has stopped accepting runs and will become a Raft member when its active runs finish"
@@ -302,7 +302,7 @@ class Worker:
         self._end()
 
     async def _introduce(self) -> None:
-        """Have the cluster know what this worker says about itself."""
+        """Keep this worker's attributes up to date in the replicated state."""
         settings = self._settings
         while True:
             known = self._attachment.state.nodes.get(settings.name)
@@ -374,7 +374,7 @@ class Worker:
         return self._tls if self._credentials.key else self._tls_without_key
 
     def _renew(self) -> None:
-        """Take up another log level and certificate; what is wrong is logged and changes nothing."""
+        """Reload the log level and certificate. Errors are logged and keep the old values."""
         try:
             settings = self._reread()
             configure_log(settings.log_level, settings.log_format)
@@ -385,14 +385,14 @@ class Worker:
         else:
             log.info("the log level is %s", settings.log_level)
 
-    # The end
+    # Membership and shutdown
 
     def _keep_members(self, members: Mapping[str, str]) -> None:
         urls = tuple(members.values())
         self._standing.keep_record(msgspec.structs.replace(self._standing.record(), urls=urls))
 
     async def _deregister(self) -> None:
-        """Remove an ephemeral worker that shuts down. With scripts running it may be a restart."""
+        """Remove an ephemeral worker on shutdown, unless active runs suggest a restart."""
         name = self._settings.name
         node = self._attachment.state.nodes.get(name)
         if node is None or not node.ephemeral_seconds or not self._standing.is_workers:

@@ -1,1 +1,1 @@
-"""Values and pure rules: jobs, runs, people, notices, and what follows from them."""
+"""Domain values and pure rules for jobs, runs, users and notifications."""

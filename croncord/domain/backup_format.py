@@ -1,15 +1,13 @@
-"""A backup as a file: what the cluster agreed on at one index, and by choice its history.
+"""The backup file format: the replicated state at one Raft index, and optional history.
 
-    CCBACKUP | frames
+- file: CCBACKUP | frames
+- frame: kind (1) | items (4) | length (4) | CRC-32 of those and the body (4) | body (zlib)
+- kinds, in order: header, state, output, rows, audit, end; only header and end are required
 
-    frame: kind (1) | items (4) | length (4) | CRC-32 of the three and of the body (4) | body (zlib)
-    kinds: header, state, output, rows, audit, end; in this order, each but the first and last optional
-
-The end names how many frames there were and the SHA-256 of everything before it, so a file that was
-cut short or put together from two cannot be taken for a whole one. A frame's items are what its part
-counts: rows, entries, bytes of output. Written and read piece by piece; a piece holds a few hundred
-kilobytes. Versions: a reader refuses a higher `FORMAT`; state, rows and entries are in the forms that
-the nodes store them in, whose readers take everything that older versions wrote. Pure.
+The end frame has the frame count and the SHA-256 of all preceding bytes, which detects truncated or
+spliced files. `items` counts run records, audit entries or log bytes. Files are streamed in pieces
+of a few hundred kilobytes. A reader rejects a higher `FORMAT`. State, run records and audit entries
+use the nodes' storage formats, whose readers accept all older versions.
 """
 
 import hashlib
@@ -26,7 +24,7 @@ from croncord.errors import StoreError
 MAGIC: Final = b"CCBACKUP"
 FORMAT: Final = 1
 BODY_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Of a body, before it is compressed; a writer stays far below it."""
+"""Maximum uncompressed size of a frame body. Writers stay far below it."""
 CA_SECRET_NAME: Final = "cluster CA"  # noqa: S105  # a name
 """The name under which the CA is encrypted, in a backup and on disk. No job secret can have it."""
 
@@ -38,17 +36,17 @@ _LEVEL: Final = 1
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup is of. Newer versions may add to it."""
+    """The metadata of a backup. Newer versions may add fields."""
 
     format: int = FORMAT
     version: str
-    """Of the program that wrote it."""
+    """The CronCord version that wrote the backup."""
     cluster_id: str
     index: int
-    """The state is as of this entry of the log."""
+    """Raft log index of the state."""
     term: int
     at: Instant
-    """When the state was copied, by the clock of the node that was asked."""
+    """When the state was copied, by the clock of the node that took the backup."""
     node: str
     state_digest: str
     jobs: int
@@ -59,39 +57,39 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     open_runs: int
     nodes: tuple[str, ...]
     key_ids: tuple[str, ...] = ()
-    """Which keys its secrets are sealed with; see `croncord.protocol.ports.Vault`."""
+    """IDs of the keys that encrypt its secrets; see `Vault`."""
     encrypted_ca: bytes = b""
     """Key and certificate of the CA of a cluster with automatic TLS."""
     ledger: bool = False
-    """Whether rows and the audit trail are in it."""
+    """Whether the backup includes the run history and the audit log."""
     output: bool = False
     rows_expected: int = 0
-    """About how many rows follow, for who shows the progress."""
+    """Approximate number of run records, for progress display."""
 
 
 class End(msgspec.Struct, frozen=True, kw_only=True):
-    """What a whole backup ends with."""
+    """The last frame of a complete backup."""
 
     frames: int
     items: dict[str, int]
-    """By kind: slices of the state, bytes of output, rows, entries of the audit trail."""
+    """Totals by kind: state slices, log bytes, run records and audit entries."""
     sha256: bytes
 
 
 class OutputPiece(Value, frozen=True, kw_only=True):
-    """Framed bytes of one attempt's output; pieces of an output follow each other."""
+    """A piece of one attempt's framed log. The pieces of a log are consecutive."""
 
     run_id: str
     attempt: int
     offset: int
-    """Of `data` in the framed output; 0 begins one."""
+    """Offset of `data` in the framed log; 0 starts a new log."""
     started_ms: int
     data: bytes
     is_last: bool = False
 
 
 class Frame(msgspec.Struct, frozen=True):
-    """A frame as it was read and checked."""
+    """A verified and decompressed frame."""
 
     kind: Kind
     items: int
@@ -99,7 +97,7 @@ class Frame(msgspec.Struct, frozen=True):
 
 
 class BackupWriter:
-    """Makes the bytes of a backup, one frame after the other."""
+    """Encodes a backup frame by frame."""
 
     def __init__(self) -> None:
         self._digest = hashlib.sha256()
@@ -107,12 +105,12 @@ class BackupWriter:
         self._items: dict[str, int] = {}
 
     def header(self, header: Header) -> bytes:
-        """Return the beginning of the file."""
+        """Return the magic bytes and the header frame."""
         self._digest.update(MAGIC)
         return MAGIC + self.frame("header", msgspec.msgpack.encode(header))
 
     def frame(self, kind: Kind, body: bytes, items: int = 0) -> bytes:
-        """Return a frame; safe on any thread, one call at a time."""
+        """Encode a frame. Any thread may call this, but not concurrently."""
         data = _pack(kind, body, items)
         self._digest.update(data)
         self._frames += 1
@@ -120,7 +118,6 @@ class BackupWriter:
         return data
 
     def end(self) -> bytes:
-        """Return the last frame."""
         digest = self._digest.digest()
         end = End(frames=self._frames, items=self._items, sha256=digest)
         return _pack("end", msgspec.msgpack.encode(end), 0)
@@ -133,9 +130,9 @@ def _pack(kind: Kind, body: bytes, items: int) -> bytes:
 
 
 class BackupReader:
-    """Checks a backup while it comes, in pieces of any size.
+    """Verifies a backup incrementally, in pieces of any size.
 
-    `name` is what errors call it. `header` is known after the first frame, `end` after the last.
+    `name` appears in error messages. `header` is set after the first frame, `end` after the last.
     """
 
     def __init__(self, name: str) -> None:
@@ -143,7 +140,7 @@ class BackupReader:
         self._digest = hashlib.sha256()
         self._buffer = bytearray()
         self._position = 0
-        """Of the buffer's first byte."""
+        """File offset of the buffer's first byte."""
         self._kind = 0
         self.frames = 0
         self.items: dict[str, int] = {}
@@ -151,7 +148,7 @@ class BackupReader:
         self.end: End | None = None
 
     def feed(self, data: bytes) -> Iterator[Frame]:
-        """Take more bytes and yield the frames that are whole. Raises StoreError when damaged."""
+        """Add bytes and yield the complete frames. Raises StoreError if the data is corrupted."""
         self._buffer += data
         if self._position == 0:
             if not MAGIC.startswith(bytes(self._buffer[: len(MAGIC)])):
@@ -166,7 +163,7 @@ class BackupReader:
             yield frame
 
     def finish(self) -> End:
-        """Return how it ended, once everything was fed. Raises StoreError when it is cut short."""
+        """Return the end frame after all data was fed. Raises StoreError if it was truncated."""
         if self.end is None:
             raise self._refused(
                 f"is truncated: it stops after {self._position + len(self._buffer)} bytes "
@@ -270,7 +267,7 @@ _PIECE: Final = 256 * 1024
 
 
 def read_backup(file: BinaryIO, reader: BackupReader) -> Iterator[Frame]:
-    """Yield every frame of an open file, checked. Raises StoreError when it is not whole."""
+    """Yield every verified frame. Raises StoreError if the file is corrupted or truncated."""
     while piece := file.read(_PIECE):
         yield from reader.feed(piece)
     reader.finish()

@@ -1,8 +1,9 @@
-"""Which times a calendar names, and whether a job's calendars let a tick run. Pure.
+"""Evaluation of calendars, which allow or block scheduled runs.
 
-A calendar names days (dates, yearly dates, ranges, weekdays), times of day, or both: then the times
-count on those days only. Periods, as an imported file has them, count besides. `blackout` keeps jobs
-from running in the times it names, `allowed` outside of them. A job with several must pass them all.
+A calendar covers days (dates, yearly dates, ranges, weekdays), times of day, or both, in which case
+the times apply only on those days. It also covers its periods, which come from imported files. A
+`blackout` calendar blocks runs during the covered times, and an `allowed` calendar blocks them at
+all other times. A run must pass all calendars of its job.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -17,14 +18,14 @@ from croncord.schedule import zone_info, zone_names
 
 
 class Hours(NamedTuple):
-    """A part of a day, by the clock of the calendar's zone."""
+    """A time range within one day, in the calendar's time zone."""
 
     start: datetime
     end: datetime
 
     @property
     def is_day(self) -> bool:
-        """Whether it is the whole day."""
+        """Whether the range covers the whole day."""
         return self.end - self.start == _DAY
 
 
@@ -34,7 +35,7 @@ DAYS_AHEAD: Final = 366
 
 
 def closed_by(calendars: Iterable[Calendar], instant: datetime) -> str:
-    """Return the name of the first calendar that does not let a tick run then, empty if all do."""
+    """Return the name of the first calendar that blocks the instant; empty if none does."""
     for calendar in calendars:
         if names(calendar.spec, instant) is (calendar.spec.kind == "blackout"):
             return calendar.spec.name
@@ -42,7 +43,7 @@ def closed_by(calendars: Iterable[Calendar], instant: datetime) -> str:
 
 
 def names(spec: CalendarSpec, instant: datetime) -> bool:
-    """Whether the instant is among the times that the calendar names."""
+    """Whether the calendar covers the instant."""
     if any(period.start <= instant < period.end for period in spec.periods):
         return True
     local = instant.astimezone(zone_info(spec.timezone))
@@ -54,14 +55,15 @@ def names(spec: CalendarSpec, instant: datetime) -> bool:
 
 
 def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
-    """Return a moment up to which a calendar that closes this instant lets no tick run.
+    """Return a time until which a calendar that blocks this instant keeps blocking.
 
-    A year ahead at most. It may stay closed longer: where clocks change, the earlier reading counts.
+    The result is a lower bound, at most a year ahead. At a DST change, the earlier interpretation
+    of a local time is used.
     """
     zone = zone_info(spec.timezone)
     local = instant.astimezone(zone)
     if local.utcoffset() != local.replace(fold=1 - local.fold).utcoffset():
-        return instant  # an hour that comes twice
+        return instant  # in the repeated hour of a DST change
     wall = local.replace(tzinfo=None)
     first, is_allowed = wall.date(), spec.kind == "allowed"
     for day, hours in named_hours(spec, first, DAYS_AHEAD):
@@ -77,12 +79,12 @@ def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
 
 
 def _earliest(wall: datetime, zone: ZoneInfo) -> datetime:
-    """Return when a clock on the wall first shows that, or a little before."""
+    """Return the earlier of the two UTC interpretations of a local time."""
     return min(wall.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
 
 
 def named_hours(spec: CalendarSpec, first: date, days: int) -> Iterator[tuple[date, list[Hours]]]:
-    """Yield so many days from the first on, with the parts of each that the calendar names, in order."""
+    """Yield `days` days from `first` on, each with its covered time ranges in order."""
     zone = zone_info(spec.timezone)
     begin = datetime.combine(first, time())
     walls = (
@@ -103,7 +105,7 @@ def named_hours(spec: CalendarSpec, first: date, days: int) -> Iterator[tuple[da
 
 
 def _weekly_hours(spec: CalendarSpec, midnight: datetime) -> Iterator[tuple[datetime, datetime]]:
-    """Yield what days and times of day name on a day, and what goes on from the day before."""
+    """Yield the ranges that the day and time rules cover on this day and the day before."""
     any_day = bool(spec.times) and not spec.dates and not spec.weekdays
     for begin in (midnight - _DAY, midnight):
         if any_day or _names_day(spec, begin.date()):
@@ -123,14 +125,14 @@ def _joined(spans: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, 
 
 
 def _day_of(times: str, local: datetime) -> date | None:
-    """Return the day on which the span of times began that holds the moment, None if none does."""
+    """Return the start day of the time range that contains `local`; None if it is outside."""
     start, end = (_time(text) for text in times.split("-"))
     now = local.time().replace(tzinfo=None)
     if start < end:
         return local.date() if start <= now < end else None
     if now >= start:
         return local.date()
-    # A span such as 22:00-02:00 belongs to the day on which it begins; 09:00-24:00 ends with it.
+    # A range such as 22:00-02:00 belongs to the day on which it starts; 09:00-24:00 ends that day.
     return local.date() - _DAY if now < end else None
 
 
@@ -150,9 +152,9 @@ def _names_day(spec: CalendarSpec, day: date) -> bool:
 
 
 def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> CalendarSpec:
-    """Build a calendar from its JSON object; raises Invalid naming every wrong field.
+    """Build a calendar from its JSON object. Raises Invalid with every invalid field.
 
-    One that is read from an address may be empty for a while.
+    `may_be_empty` is for calendars fetched from a URL, which can be temporarily empty.
     """
     spec = read_fields(CalendarSpec, fields)
     errors = []
@@ -194,7 +196,7 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
 def _wrong_date(text: str) -> str:
     first, slash, last = text.partition("/")
     try:
-        # 2028 is a leap year: the 29th of February is a yearly date.
+        # 2028 is a leap year, so 02-29 is a valid yearly date.
         start = date.fromisoformat(first if len(first) > len("12-25") else f"2028-{first}")
         end = date.fromisoformat(last) if slash else start
     except ValueError:

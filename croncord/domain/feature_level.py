@@ -1,18 +1,17 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Levels: what every node of a cluster understands. Pure.
+"""Cluster feature levels, which keep rolling upgrades compatible.
 
-While a cluster is upgraded, nodes of several releases read one journal. So the agreed state has a
-level, and only what that level knows is written into it. It rises when all members run a release that
-knows the next one (`croncord.state.level_apply`). Level 1 is the release a8960ff.
+During an upgrade, nodes of several releases read the same Raft log. The replicated state therefore
+has a feature level, and stores only what that level supports. It rises when all members run a
+release that supports the next one (`croncord.state.level_apply`). Level 1 is the release a8960ff.
 
-    limit: Annotated[int, since(2)] = 0        a field that came with level 2, with its default
-    kind: Annotated[Kind, since(3, "slack")]   a value of a field that came with level 3
-    class Rename(Command, tag="Rename"):       a command that came with level 2
-        needs_level = 2
-    if state.level >= 2: ...                   a rule that is another one since level 2
+- New field, with a default: `limit: Annotated[int, since(2)] = 0`
+- New value of a field: `kind: Annotated[Kind, since(3, "slack")]`
+- New command: `needs_level = 2` in its class
+- Changed rule: `if state.level >= 2: ...`
 
-What a person asks for and the level does not know yet is refused with the names of the nodes that hold
-it back. `CONTRIBUTING.md` tells how to raise the level.
+A request that needs a higher level is rejected with the names of the nodes that hold the level
+back. `CONTRIBUTING.md` explains how to raise the level.
 """
 
 from functools import cache
@@ -22,34 +21,34 @@ import msgspec
 from msgspec import inspect
 
 LEVEL: Final = 4
-"""The newest level that this release knows."""
+"""The highest feature level that this release supports."""
 
 FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
-"""The first release that knows level 1, level 2 and so on."""
+"""The first release that supports each feature level, starting at 1."""
 
 
 def since(level: int, *values: str) -> msgspec.Meta:
-    """Mark a field, or some values of one, as unknown to nodes below a level. Marks can be combined."""
+    """Mark a field, or some of its values, as requiring a feature level. Marks can be combined."""
     return msgspec.Meta(extra={f"since_{level}": (level, values)})
 
 
 def reworded(level: int, text: str, *, before: str) -> str:
     """Return `text` from feature level 4 on, and below it the wording of the older releases.
 
-    Refusals, run records, notifications and audit entries are stored, so their text must be the same
-    on every node.
+    Rejections, run records, notifications and audit entries are stored, so their text must be the
+    same on every node.
     """
     return text if level >= 4 else before
 
 
 _Marks = tuple[tuple[int, tuple[str, ...]], ...]
-"""Levels, each with the values that need it; without values, the field itself needs it."""
+"""Feature levels, each with the values that need it; without values, the field needs it."""
 _Marked = tuple[str, Any, _Marks]
-"""A field that may need a level, or hold structs with such fields: name, default, marks."""
+"""Name, default and marks of a field that, directly or nested, may need a feature level."""
 
 
 def needed_level(value: object) -> int:
-    """Return the lowest level at which a command or value can be agreed on."""
+    """Return the lowest feature level at which a command or value can be committed."""
     if isinstance(value, tuple):
         return max(map(needed_level, value), default=1)
     kind: type = type(value)
@@ -67,9 +66,9 @@ def needed_level(value: object) -> int:
 
 
 def drop_unset(value: msgspec.Struct, fields: dict[str, Any]) -> None:
-    """Take out of a value's JSON the newer fields that nobody has set.
+    """Remove unset newer fields from a value's JSON.
 
-    Programs of the first release refuse a job with a field that they do not know.
+    Clients of the first release reject a job with an unknown field.
     """
     for name, default, marks in _levels(type(value))[1]:
         held = getattr(value, name)
@@ -81,7 +80,7 @@ def drop_unset(value: msgspec.Struct, fields: dict[str, Any]) -> None:
 
 @cache
 def _levels(kind: type) -> tuple[int, tuple[_Marked, ...]]:
-    """Return the level that a type needs, and those of its fields that may need a higher one."""
+    """Return the feature level that a type needs, and its fields that may need a higher one."""
     if not issubclass(kind, msgspec.Struct):
         return 1, ()
     described = inspect.type_info(kind)
@@ -105,7 +104,7 @@ def _marks(kind: inspect.Type) -> _Marks:
 
 
 def structs_in(kind: inspect.Type) -> list[type]:
-    """Return the structs that a field of this type may hold, itself or as items of a tuple."""
+    """Return the struct types that a field of this type may hold, directly or in a tuple."""
     match kind:
         case inspect.StructType():
             return [kind.cls]

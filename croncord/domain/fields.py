@@ -1,8 +1,8 @@
-"""From JSON to a frozen value, naming every wrong field at once and saying what would be right; and back.
+"""Conversion between JSON and frozen structs, with a readable error for each invalid field.
 
-msgspec stops at the first fault and speaks of types; people fill in forms. This walks the same
-annotations, so the two cannot disagree about what is accepted. On the way back all fields are there,
-also those that are left out on disk because they are as usual.
+msgspec stops at the first error and reports it in terms of types, which does not suit forms. This
+module walks the same annotations, so both accept the same input. Output includes all fields, even
+the defaults that are omitted on disk.
 """
 
 import difflib
@@ -32,7 +32,7 @@ from croncord.errors import FieldError, Invalid
 S = TypeVar("S", bound=msgspec.Struct)
 
 ERRORS_MAX = 50
-"""Wrong fields that are told at once; a hostile body could hold a million."""
+"""Maximum number of reported errors; a malicious body could cause millions."""
 
 _FIRST_YEAR, _END_YEAR = 1970, 2199
 _PLAIN = frozenset({str, int, float, bool, types.NoneType})
@@ -67,11 +67,11 @@ _SYNONYMS = types.MappingProxyType(
         "tz": "timezone",
     }
 )
-"""What other schedulers call our fields."""
+"""Field names of other schedulers, for suggestions."""
 
 
 def write_fields(value: object) -> Any:
-    """Return a value as JSON has it; of every struct in it all fields."""
+    """Convert a value to JSON builtins, including struct fields that have their default."""
     if type(value) in _PLAIN:
         return value
     if isinstance(value, msgspec.Struct):
@@ -85,9 +85,9 @@ def write_fields(value: object) -> Any:
 
 
 def read_fields(kind: type[S], data: Mapping[str, Any], *, from_text: bool = False) -> S:
-    """Turn a JSON object into a `kind`; raises Invalid listing every wrong field.
+    """Convert a JSON object to `kind`. Raises Invalid with every invalid field.
 
-    With `from_text` numbers and truth values may come as text, as they do in a query.
+    With `from_text`, numbers and booleans may be strings, as in a query string.
     """
     errors = list(islice(wrong_fields(kind, data, from_text=from_text), ERRORS_MAX))
     if errors:
@@ -98,7 +98,7 @@ def read_fields(kind: type[S], data: Mapping[str, Any], *, from_text: bool = Fal
 def wrong_fields(
     kind: type[msgspec.Struct], data: object, path: str = "", *, from_text: bool = False
 ) -> Iterator[FieldError]:
-    """Yield what is wrong with `data` as a `kind`; nested fields are named `target.nodes`."""
+    """Yield the errors of `data` as a `kind`. Nested fields are named like `target.nodes`."""
     if not isinstance(data, Mapping):
         yield FieldError(path, _object_wanted(kind))
         return
@@ -168,7 +168,7 @@ def _wrong(
 
 
 def _of_entry(item: object, error: FieldError, path: str) -> FieldError:
-    """Say which entry of a list is wrong, where it is text."""
+    """Add the invalid list item to the message, if it is a string."""
     if not isinstance(item, str) or not item or error.field != path:
         return error
     shown = repr(item[:64])
@@ -179,7 +179,7 @@ def _of_entry(item: object, error: FieldError, path: str) -> FieldError:
 
 @cache
 def _taken_apart(annotation: Any) -> tuple[Any, Any, tuple[Any, ...]]:
-    """Return the annotation without its limits, what it is made of, and of which types."""
+    """Return the annotation without its constraints, and its origin and type arguments."""
     while typing.get_origin(annotation) is typing.Annotated:
         annotation = typing.get_args(annotation)[0]
     return annotation, typing.get_origin(annotation), typing.get_args(annotation)
@@ -195,7 +195,7 @@ def _leaf(
         return
     if isinstance(converted, str) and converted.endswith("\n"):
         info = _info(annotation)
-        # `$` in a pattern lets a line end pass at the very end.
+        # `$` in a pattern also matches before a trailing newline.
         if isinstance(info, inspect.StrType) and info.pattern:
             yield FieldError(path, _PATTERNS.get(info.pattern, "must not end with a newline"))
     if isinstance(converted, datetime):
@@ -264,6 +264,6 @@ def _choices(annotation: Any) -> tuple[str, ...]:
 
 
 def utc_milliseconds(instant: datetime) -> datetime:
-    """Return an aware instant in UTC, cut to the resolution of agreed instants."""
+    """Convert an aware time to UTC with the millisecond resolution of the replicated state."""
     instant = instant.astimezone(UTC)
     return instant.replace(microsecond=instant.microsecond // 1000 * 1000)

@@ -1,7 +1,7 @@
-"""How the cluster is, judged from what one node sees of it, and what to do about it. Pure.
+"""Cluster health checks, with advice, based on one node's view of the cluster.
 
-Every door shows this judgement: pages, `cluster status`, `doctor`, `/readyz`, `/metrics` and what
-systemd is told. The command line judges by itself what a node of an older release answers.
+The web UI, `cluster status`, `doctor`, `/readyz`, `/metrics` and the systemd status all use this
+result. For a node of an older release, the CLI evaluates the response itself.
 """
 
 from collections import Counter
@@ -14,7 +14,7 @@ import msgspec
 
 CLOCK_WARNING_MS = 500
 CLOCK_LIMIT_MS = 5000
-"""Nodes further off than this get no work."""
+"""Nodes with a larger clock offset get no runs."""
 DISK_WARNING_PERCENT = 85
 DISK_LIMIT_PERCENT = 95
 _NAMED = 3
@@ -31,27 +31,27 @@ class HealthCheck(msgspec.Struct, frozen=True):
     """The result of one health check."""
 
     check: str
-    """What was looked at, such as `clocks`."""
+    """Name of the check, such as `clocks`."""
     verdict: Verdict
     message: str
     advice: str = ""
-    """What to do; empty when all is well."""
+    """Suggested action; empty if the check passed."""
 
 
 class Health(msgspec.Struct, frozen=True):
     """The overall health of the cluster, and the checks behind it."""
 
     verdict: Verdict
-    """The worst of the checks, but for what only a larger cluster would change."""
+    """The worst verdict of all checks except `spare` (fault tolerance)."""
     title: str
-    """What matters most, in a few words: `All is well`."""
+    """A short summary, such as `Healthy`."""
     detail: str
-    """More of it: who leads, how many nodes are up, what is wrong."""
+    """The leader, the number of nodes that are up, and any problem."""
     checks: tuple[HealthCheck, ...]
 
     @property
     def troubles(self) -> list[HealthCheck]:
-        """What wants attention, the worst first."""
+        """The checks that did not pass, worst first."""
         found = [check for check in self.checks if check.verdict != "ok"]
         return sorted(found, key=lambda check: check.verdict != "bad")
 
@@ -62,7 +62,7 @@ class Health(msgspec.Struct, frozen=True):
 
 
 def judge(cluster: Mapping[str, Any]) -> Health:
-    """Judge what `GET /api/v1/cluster` says of a cluster."""
+    """Evaluate the response of `GET /api/v1/cluster`."""
     checks = tuple(_checks(cluster))
     worst = {check.verdict for check in checks if check.check != "spare"}
     verdict: Verdict = "bad" if "bad" in worst else "warning" if "warning" in worst else "ok"
@@ -71,27 +71,26 @@ def judge(cluster: Mapping[str, Any]) -> Health:
 
 
 def has_leader(cluster: Mapping[str, Any]) -> bool:
-    """Whether anything can be agreed: somebody leads, and a majority follows."""
+    """Return whether the cluster has a leader and a quorum."""
     return bool(cluster["leader"] and cluster["quorum"])
 
 
 def voters_in(cluster: Mapping[str, Any]) -> list[Node]:
-    """Return the nodes that vote."""
     return [node for node in cluster["nodes"] if node["role"] not in {"observer", "worker"}]
 
 
 def is_expected(node: Node) -> bool:
-    """Whether a node counts for health. An ephemeral worker may be joining, drained or down."""
+    """Return whether a node counts for health; an ephemeral worker counts only while it is up."""
     return node["state"] == "up" or not node.get("ephemeral_seconds")
 
 
 def spare_now(cluster: Mapping[str, Any]) -> int:
-    """Return how many voters may still fail, besides those that do not count now."""
+    """Return how many more voters may fail, besides those that are down or joining."""
     absent = sum(1 for node in voters_in(cluster) if node["state"] in {"down", "joining"})
     return max(0, int(cluster["survives"]) - absent)
 
 
-# -- in a sentence ---------------------------------------------------------------------------------
+# Summary
 
 
 def _summary(cluster: Mapping[str, Any], checks: Sequence[HealthCheck]) -> tuple[str, str]:
@@ -149,7 +148,7 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-# -- what is looked at -----------------------------------------------------------------------------
+# Checks
 
 
 def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
@@ -212,7 +211,7 @@ def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
 
 
 def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> HealthCheck:
-    """Tell of a cluster that works, for all that others say, and of a node that is not with it."""
+    """Return the check for a node that is cut off from a cluster that others report as working."""
     leader = elsewhere["leader"]
     says = f"{elsewhere['node']} reports that {leader or 'another node'} is the leader"
     own = cluster.get("node", "this node")
@@ -230,7 +229,7 @@ def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> Health
 
 
 def _is_missed(node: Node) -> bool:
-    """Whether the node that answers cannot decide anything together with that one."""
+    """Return whether the reporting node cannot form a quorum with that node."""
     return node["state"] == "down" or bool(node.get("problem"))
 
 
@@ -239,7 +238,7 @@ def _reasons(nodes: Sequence[Node]) -> str:
 
 
 def _problem(node: Node) -> str:
-    """Say what keeps a node from being heard."""
+    """Describe why a node is unreachable."""
     place = f" ({node['raft']})" if node.get("raft") else ""
     return f"{node['name']}{place} {node.get('problem') or 'is unreachable'}"
 
@@ -333,7 +332,7 @@ def _differing(nodes: Sequence[Node], field: str, check: str, advice: str) -> li
 
 
 def counted(nodes: Sequence[Node], field: str) -> str:
-    """Return the value that all nodes have, or on how many each of several is found."""
+    """Return the value that all nodes share, or each value with its number of nodes."""
     counts = Counter(str(node[field] or "-") for node in nodes)
     if len(counts) == 1:
         return next(iter(counts))
@@ -418,7 +417,7 @@ def _delay(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
 
 
 def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
-    """Tell of jobs that did not run when they should have, or failed, and have not succeeded since."""
+    """Report jobs that failed or missed a run and have not succeeded since."""
     jobs = cluster.get("troubled_jobs") or ()
     if not jobs:
         return

@@ -1,9 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The values that the cluster agrees on: jobs, runs, nodes. Frozen; changed by replacement.
+"""Immutable values of the replicated state: jobs, calendars and nodes.
 
-The field names are those of the API; msgspec checks types and refuses unknown fields. Rules that a
-type cannot say (a schedule that parses, a zone that exists) are in `croncord.domain.jobs.validation`.
-Instants are aware UTC with millisecond resolution.
+Field names match the API. msgspec checks types and rejects unknown fields; other rules, such as
+valid schedules and time zones, are in `croncord.domain.jobs.validation`. Times are aware UTC with
+millisecond resolution.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ Label = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=r"^[^\
 Variable = Annotated[str, msgspec.Meta(max_length=128, pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")]
 LOCK_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9_.-]*(:[1-9][0-9]{0,3})?$"
 Lock = Annotated[str, msgspec.Meta(max_length=128, pattern=LOCK_PATTERN)]
-"""`name` for one run at a time, `name:3` for three; see `croncord.domain.jobs.locks`."""
+"""`name` allows one run at a time, `name:3` allows three; see `has_room`."""
 UMASK_PATTERN = r"^0?[0-7]{3}$"
 Umask = Annotated[str, msgspec.Meta(max_length=4, pattern=UMASK_PATTERN)]
 IONICE_PATTERN = r"^(none|idle|best-effort:[0-7])$"
@@ -34,9 +34,9 @@ IoPriority = Annotated[str, msgspec.Meta(max_length=13, pattern=IONICE_PATTERN)]
 Choice = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
 Expression = Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
 Instant = Annotated[datetime, msgspec.Meta(tz=True)]
-"""A point in time; one without an offset from UTC is refused when it is decoded."""
+"""A timestamp. Decoding rejects one without a UTC offset."""
 SECONDS_MAX: Final = 366 * 86400
-"""The longest wait, window or time to run that a job may ask for. Older releases cannot read more."""
+"""Maximum delay, window or timeout of a job. Older releases cannot read larger values."""
 Seconds = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX)]
 PositiveSeconds = Annotated[int, msgspec.Meta(ge=1, le=SECONDS_MAX)]
 
@@ -48,7 +48,7 @@ NodeRole = Literal["auto", "voter", "observer", "worker"]
 LogLevel = Literal["debug", "info", "warning", "error"]
 
 
-# gc=False: none can be part of a circle, and a look at all of a large table held a node up for 0.2 s.
+# gc=False: values cannot form reference cycles, and scanning a large table stalls a node for 0.2 s.
 class Value(
     msgspec.Struct,
     frozen=True,
@@ -57,10 +57,10 @@ class Value(
     omit_defaults=True,
     gc=False,
 ):
-    """Base of all agreed values: immutable, named arguments only, unknown fields refused.
+    """Base of all replicated values: immutable, keyword-only, and rejects unknown fields.
 
-    What is as usual is left out of their bytes, so that a release without a new field can read them
-    until somebody uses it. `croncord.domain.fields.write_fields` gives all fields.
+    Defaults are not encoded, so a release that lacks a new field can decode values until that field
+    is used. `write_fields` returns all fields.
     """
 
 
@@ -74,7 +74,7 @@ class Target(Value, frozen=True, kw_only=True):
     on_join: bool = False
     """Also run once on each matching node when it joins the cluster."""
     on_boot: Annotated[bool, since(2)] = False
-    """Also run once on each matching node when its machine has started."""
+    """Also run once on each matching node when its host boots."""
 
 
 class Misfire(Value, frozen=True, kw_only=True):
@@ -83,9 +83,9 @@ class Misfire(Value, frozen=True, kw_only=True):
     policy: Literal["skip", "run_once", "run_all"] = "run_once"
     window_seconds: Seconds = 3600
     max_runs: Annotated[int, msgspec.Meta(ge=1, le=1000)] | None = None
-    """With `run_all`, how many of the newest ticks are caught up; None for all in the window."""
+    """With `run_all`, catch up on only this many of the newest runs; None for all in the window."""
     per_minute: Annotated[int, msgspec.Meta(ge=1, le=600)] | None = None
-    """How many of those start in a minute; None for all at once."""
+    """Maximum catch-up runs started per minute; None for no limit."""
 
 
 class Retries(Value, frozen=True, kw_only=True):
@@ -103,20 +103,19 @@ class Limits(Value, frozen=True, kw_only=True):
 
     log_bytes: Annotated[int, msgspec.Meta(ge=1024, le=1024 * MEGABYTE)] = 16 * MEGABYTE
     on_limit: Literal["truncate", "kill"] = "truncate"
-    """At `log_bytes`: keep the first and the last half of it, or end the run."""
+    """At `log_bytes`, either keep the first and the last half of the limit, or kill the run."""
     files_bytes: Annotated[Annotated[int, msgspec.Meta(ge=0, le=1024 * MEGABYTE)], since(2)] = (
         100 * MEGABYTE
     )
-    """Of what the run leaves in `$CRONCORD_FILES`, all files together."""
+    """Total size of the artifacts in `$CRONCORD_FILES`."""
     memory_bytes: Annotated[int, msgspec.Meta(ge=MEGABYTE, le=2**50)] | None = None
-    """Of the whole tree; None for no limit."""
+    """For the whole process tree; None for no limit."""
     processes: Annotated[int, msgspec.Meta(ge=1, le=1_000_000)] | None = None
-    """Processes and threads of the whole tree."""
+    """Processes and threads in the whole process tree."""
     open_files: Annotated[int, msgspec.Meta(ge=16, le=1_000_000)] | None = None
-    """Of each process."""
+    """Per process."""
     cpu_percent: Annotated[int, msgspec.Meta(ge=1, le=100_000)] | None = None
-    """Processor time of the whole tree, 100 for one whole processor. Only a node that may use
-    control groups can hold it: others are not given the run."""
+    """For the whole process tree; 100 is one core. Only nodes with cgroups get such a run."""
 
 
 AfterMode = Literal["any", "all"]
@@ -135,20 +134,19 @@ class Parameter(Value, frozen=True, kw_only=True):
 
     name: Variable
     title: Annotated[str, msgspec.Meta(max_length=200)] = ""
-    """What it is called on the form; its name when empty."""
+    """Label in the form; defaults to the name."""
     kind: Literal["text", "number", "choice", "boolean", "date", "secret", "file"] = "text"
     default: Annotated[str, msgspec.Meta(max_length=1000)] = ""
-    """What it has when nobody is asked or says anything."""
     choices: Annotated[tuple[Choice, ...], msgspec.Meta(max_length=100)] = ()
     pattern: Annotated[str, msgspec.Meta(max_length=500)] = ""
     """A regular expression that the whole text has to match."""
     required: bool = False
     by_schedule: Annotated[dict[str, str], msgspec.Meta(max_length=50)] = {}
-    """Other values than the default for runs of some of the job's schedules, by their expression."""
+    """Overrides of the default for scheduled runs, by schedule expression."""
 
     @property
     def usual_value(self) -> str:
-        """What the script gets when nobody said anything."""
+        """The value that the script gets if none is given."""
         return self.default or ("false" if self.kind == "boolean" else "")
 
 
@@ -156,9 +154,9 @@ PERIODS_MAX = 5000
 DATE_PATTERN = r"^(\d{4}-)?\d\d-\d\d(/\d{4}-\d\d-\d\d)?$"
 TIMES_PATTERN = r"^(([01]\d|2[0-3]):[0-5]\d)-(([01]\d|2[0-3]):[0-5]\d|24:00)$"
 DateText = Annotated[str, msgspec.Meta(max_length=21, pattern=DATE_PATTERN)]
-"""`2026-12-25`, a yearly `12-25`, or a range with both its ends `2026-12-24/2026-12-26`."""
+"""`2026-12-25`, a yearly `12-25`, or an inclusive range `2026-12-24/2026-12-26`."""
 TimesText = Annotated[str, msgspec.Meta(max_length=11, pattern=TIMES_PATTERN)]
-"""`09:00-17:00`, the end not included; `22:00-02:00` goes on into the next day."""
+"""`09:00-17:00`, excluding the end; `22:00-02:00` continues into the next day."""
 
 
 class Period(Value, frozen=True, kw_only=True):
@@ -182,24 +180,24 @@ class CalendarSpec(Value, frozen=True, kw_only=True):
 
 
 class CalendarSource(Value, frozen=True, kw_only=True):
-    """The address from which a calendar's periods are read again each hour."""
+    """The URL from which a calendar's periods are fetched every hour."""
 
     shown: str
-    """What people may see of it: its host, not its path, which may be a secret."""
+    """The part shown to users: the host without the path, which may be a secret."""
     sealed: bytes
     key_id: str
     read_at: datetime
-    """When it was last read; the periods are of then."""
+    """Time of the last successful fetch."""
     next_at: datetime
-    """When it is read next."""
+    """Time of the next fetch."""
     failures: int = 0
-    """How many times in a row it could not be read."""
+    """Consecutive failed fetches."""
     error: str = ""
-    """Why it could not."""
+    """Error of the last failed fetch."""
 
 
 class Calendar(Value, frozen=True, kw_only=True):
-    """A calendar as the cluster holds it."""
+    """A stored calendar."""
 
     spec: CalendarSpec
     updated_at: datetime
@@ -211,23 +209,23 @@ class Retention(Value, frozen=True, kw_only=True):
     """How much run history to keep for a job. A null field uses the cluster's default."""
 
     runs: Annotated[int, msgspec.Meta(ge=1, le=10_000_000)] | None = None
-    """How many of the newest; ticks that never started are counted by themselves."""
+    """Number of newest runs to keep. Skipped and missed runs are counted separately."""
     failures: Annotated[Annotated[int, msgspec.Meta(ge=0, le=10_000_000)] | None, since(2)] = None
-    """How many of the newest that failed, also when newer runs fill `runs`."""
+    """Number of newest failed runs to keep, even if newer runs fill `runs`."""
     days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | None = None
     bytes: Annotated[int, msgspec.Meta(ge=1024, le=2**50)] | None = None
-    """Of output, all runs together; one run alone cannot have more either."""
+    """Total log size of all runs. It also limits a single run."""
 
 
 class Origin(Value, frozen=True, kw_only=True):
     """The source of an imported job. A later import uses it to update the same job."""
 
     crontab: Text = ""
-    """`/etc/cron.d/php on web1`; empty for a job that came from none."""
+    """Such as `/etc/cron.d/php on web1`; empty if the job is not from a crontab."""
     line: Text = ""
-    """The line of the crontab, or what the other scheduler calls the job."""
+    """The crontab line, or the job's identifier in the other scheduler."""
     imported: dict[Label, Label] = {}
-    """A digest of each field as it was imported: who has another one was changed here since."""
+    """Digest of each field at import, to detect later edits."""
 
 
 class JobSpec(Value, frozen=True, kw_only=True):
@@ -260,52 +258,52 @@ class JobSpec(Value, frozen=True, kw_only=True):
     ionice: IoPriority = "none"
     paused: bool = False
     pause_after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000)] | None = None
-    """Pause after so many runs in a row that did not succeed, when their retries failed too."""
+    """Pause after this many consecutive unsuccessful runs, counted after their retries."""
     after: Annotated[tuple[Dependency, ...], msgspec.Meta(max_length=20)] = ()
     after_mode: Annotated[AfterMode, since(2)] = "any"
-    """Whether each of them starts a run, or all together one; see `croncord.state.dependents`."""
+    """Whether each upstream job starts a run, or all of them together start one."""
     retention: Retention = Retention()
     calendars: Annotated[tuple[Name, ...], msgspec.Meta(max_length=20)] = ()
-    """Calendars whose times decide which ticks of the schedule run."""
+    """Calendars that allow or block scheduled runs."""
     locks: Annotated[tuple[Lock, ...], msgspec.Meta(max_length=20)] = ()
-    """What a run holds while it is in hand; shared by all jobs that name it."""
+    """Locks that a run holds from assignment to end, shared by all jobs that name them."""
     secrets: Annotated[tuple[Variable, ...], msgspec.Meta(max_length=50)] = ()
-    """Names of secrets that its runs find as variables of that name."""
+    """Secrets that runs receive as environment variables of the same name."""
     notify: Notify = Notify()
     expect_within_seconds: PositiveSeconds | None = None
-    """Without a success for so long, somebody is told that it is late. Times in which its schedule and
-    calendars let nothing run do not count."""
+    """Missed-run alert: notify after this long without a success. Periods in which the schedule and
+    calendars allow no run do not count."""
     must_end_by: Annotated[str, msgspec.Meta(max_length=64), since(2)] = ""
-    """`06:30` on the clock of the job's zone, or `2h` after a run was due; see `croncord.domain.notifications.sla_deadline`."""
+    """Deadline (SLA): a time such as `06:30` in the job's zone, or `2h` after the run was due."""
     origin: Annotated[Origin, since(2)] = Origin()
     parameters: Annotated[
         Annotated[tuple[Parameter, ...], msgspec.Meta(max_length=30)], since(2)
     ] = ()
-    """What is asked for when somebody starts it; its other runs take the defaults."""
+    """Set when a user starts the job; other runs get the defaults."""
     approver: Annotated[Approver, since(2)] = "none"
-    """Who has to approve a run that somebody else started by hand; see `croncord.state.approvals_apply`."""
+    """Role of the second user who must approve a manual run."""
     approve_in_workflow: Annotated[bool, since(4)] = False
     """Whether `approver` applies in every workflow run, even a scheduled or already approved one."""
 
     def usual_values(self) -> dict[str, str]:
-        """Return the parameters as its runs have them that nobody is asked about."""
+        """Return the default parameter values, except those of secret and file parameters."""
         return {
             it.name: it.usual_value for it in self.parameters if it.kind not in ("secret", "file")
         }
 
 
 class SetBack(Value, frozen=True, kw_only=True):
-    """The clock was set back behind ticks that a job had been given already. They come again."""
+    """A clock change to before scheduled times that were already processed, and now recur."""
 
     at: datetime
     until: datetime
-    """The newest of those ticks."""
+    """The newest of those scheduled times."""
     done: tuple[datetime, ...] = ()
-    """Those that had run shortly before, and do not come again."""
+    """Scheduled times that ran shortly before the change and do not recur."""
 
 
 class JobRights(Value, frozen=True, kw_only=True):
-    """What a job is denied because of the permissions of the users who saved it."""
+    """Restrictions on a job that result from the permissions of the users who saved it."""
 
     needs_own_user: bool = False
     """Nodes refuse to run it as root or as the daemon's user."""
@@ -316,7 +314,7 @@ class JobRights(Value, frozen=True, kw_only=True):
 
 
 class Job(Value, frozen=True, kw_only=True):
-    """A job as the cluster holds it: the spec plus what the cluster adds."""
+    """A stored job: its definition and the state that the cluster maintains."""
 
     id: str
     version: int
@@ -325,18 +323,18 @@ class Job(Value, frozen=True, kw_only=True):
     updated_at: datetime
     updated_by: str
     anchor: datetime
-    """`@every` counts from here; kept over edits that leave the schedule alone."""
+    """Start of `@every` intervals. Edits that do not change the schedule keep it."""
     next_due: datetime | None
-    """Nominal time of the next tick to decide; None when the schedule has ended."""
+    """The next scheduled time to process; None if the schedule has ended."""
     decided_until: datetime | None = None
-    """Nominal time of the newest tick that was decided; a new schedule begins after it."""
+    """The newest processed scheduled time. A new schedule starts after it."""
     failures: int = 0
-    """Runs in a row that did not succeed."""
+    """Consecutive unsuccessful runs."""
     paused_at: datetime | None = None
     paused_by: str = ""
-    """Who paused it; `cluster` when `pause_after_failures` did."""
+    """The actor that paused it; `cluster` for `pause_after_failures`."""
     set_back: Annotated[SetBack | None, since(2)] = None
-    """The last time that the clock was set back behind its ticks."""
+    """The last clock change to before its processed scheduled times."""
     rights: Annotated[JobRights, since(4)] = JobRights()
 
     @property
@@ -346,37 +344,36 @@ class Job(Value, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The job's name."""
         return self.spec.name
 
 
 class Node(Value, frozen=True, kw_only=True):
-    """A member of the cluster, as agreed."""
+    """A member or worker, as registered in the replicated state."""
 
     name: Name
     http: str
     raft: str
     role: Annotated[NodeRole, since(2, "worker")] = "voter"
-    """What it asks to be; who votes now is known to Raft. A worker only runs jobs."""
+    """The requested role. Raft's configuration determines which nodes actually vote."""
     labels: dict[Label, Label] = {}
     version: str = ""
     level: Annotated[int, since(2)] = 1
-    """The newest level that its release knows."""
+    """The highest feature level that its release supports."""
     boot: Annotated[str, since(2)] = ""
-    """Names the last start of its machine."""
+    """Boot ID of its host."""
     tzdata: str = ""
     max_runs: int = 0
-    """How many runs at once; 0 means no limit."""
+    """Maximum concurrent runs; 0 means no limit."""
     up: bool = True
     draining: bool = False
     log_level: LogLevel | Literal[""] = ""
-    """How much it says about itself, if not what its settings say."""
+    """Runtime override of the configured daemon log level."""
     log_level_until: Instant | None = None
-    """When that is over; None: when it is changed back."""
+    """Expiry of that override; None means that it lasts until it is reset."""
     joining: bool = False
-    """Let in, and not heard of as a member yet: it gets no work."""
+    """Admitted but not yet registered as a member. It gets no runs."""
     disk: str = ""
-    """Names the disk that it keeps its journal on; a wiped machine has another one."""
+    """ID of its data directory; a wiped host gets a new one."""
     runs_jobs: Annotated[bool, since(4)] = True
     only_for: Annotated[tuple[Label, ...], since(4)] = ()
     """If not empty, the node runs only jobs that have one of these tags."""
@@ -396,7 +393,7 @@ class Node(Value, frozen=True, kw_only=True):
 
 
 class JoinUse(Value, frozen=True, kw_only=True):
-    """Who came in with a join token, by the digest of its request: asking again changes nothing."""
+    """One use of a join token. The request's digest makes a repeated request idempotent."""
 
     name: Name
     request_sha256: str
@@ -404,19 +401,19 @@ class JoinUse(Value, frozen=True, kw_only=True):
 
 
 class JoinToken(Value, frozen=True, kw_only=True):
-    """A right to join. What is kept proves the token to us and cannot be turned back into it."""
+    """A join token. The stored key verifies the token but cannot reproduce it."""
 
     id: str
     key: str
-    """Derived from the token one way; see `croncord.raft.invitation`."""
+    """One-way derivation of the token; see `croncord.raft.invitation`."""
     role: Annotated[NodeRole, since(2, "worker")] = "auto"
     uses_left: int = 1
     uses: tuple[JoinUse, ...] = ()
-    """The last 100."""
+    """The last 100 uses."""
     is_reusable: Annotated[bool, since(4)] = False
     """Whether it admits any number of workers, regardless of `uses_left`."""
     name: Annotated[str, since(4)] = ""
-    """The names that it admits; see `croncord.domain.workers.name_matches`."""
+    """Pattern of the node names that it admits; see `name_matches`."""
     labels: Annotated[dict[Label, Label], since(4)] = {}
     """Like the next two fields, it is copied to the nodes that the token admits."""
     only_for: Annotated[tuple[Label, ...], since(4)] = ()
@@ -427,24 +424,24 @@ class JoinToken(Value, frozen=True, kw_only=True):
 
 
 class RemovedNode(Value, frozen=True, kw_only=True):
-    """A disk that is no member's any more, and must never take part again."""
+    """The disk of a removed node, which must never rejoin."""
 
     name: Name
     at: datetime
     by: str = ""
     revocations: Annotated[dict[str, bytes], since(4)] = {}
-    """Of a worker: `WorkerKey.revocation` by key id."""
+    """For a worker: `WorkerKey.revocation` by key ID."""
     has_deregistered: Annotated[bool, since(4)] = False
     """Whether it was an ephemeral worker that left without an admin's action, and may join again."""
     secrets: Annotated[tuple[str, ...] | None, since(4)] = None
     """See `WorkerIdentity.secrets`. None for a node that authenticated with the cluster secret."""
     had_cluster_secret: Annotated[bool, since(4)] = False
-    """Of a worker with a key: whether it had the cluster secret before."""
+    """For a worker with a key: whether it previously had the cluster secret."""
     join_token: Annotated[str, since(4)] = ""
 
 
 def join_names(names: Iterable[str]) -> str:
-    """Return the first names in order, and how many more there are."""
+    """Return the first few names, sorted, and the number of remaining ones."""
     first, more = sorted(names), ""
     if len(first) > _NAMED:
         more = f" and {len(first) - _NAMED} more"
@@ -452,7 +449,6 @@ def join_names(names: Iterable[str]) -> str:
 
 
 def script_sha256(script: str) -> str:
-    """Digest of the script's bytes, as lower-case hexadecimal."""
     return hashlib.sha256(script.encode()).hexdigest()
 
 
@@ -461,12 +457,12 @@ QUERY_CHARACTERS_MAX = 2000
 
 
 class SavedView(Value, frozen=True, kw_only=True):
-    """A name for the address of a list; each person has their own."""
+    """A user's named filter for a list page."""
 
     listing: Listing
     name: Name
     query: Annotated[str, msgspec.Meta(max_length=QUERY_CHARACTERS_MAX)] = ""
-    """Everything after the `?`: `state=failed&q=backup`."""
+    """The query string without the `?`, such as `state=failed&q=backup`."""
 
 
 FREEZE_SECONDS_MAX: Final = 30
@@ -479,7 +475,7 @@ class Freeze(Value, frozen=True, kw_only=True):
 
 
 class FreezeOrder(Freeze, frozen=True, kw_only=True):
-    """As one node asks another."""
+    """A freeze request that one node sends to another."""
 
     by: str = ""
-    """Who asked, for the log."""
+    """The requester, for the daemon log."""

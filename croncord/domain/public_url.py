@@ -1,4 +1,4 @@
-"""The address by which people reach the cluster, perhaps with a path before each of ours. Pure."""
+"""Parsing and validation of the cluster's public URL, which may have a path prefix."""
 
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -32,26 +32,25 @@ OWN_PATHS: Final = frozenset(
         "views",
     ]
 )
-"""How every path of ours begins: the path of a public address must begin otherwise."""
+"""First segments of all CronCord routes. A public URL's path must not start with one."""
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 class PublicAddress(NamedTuple):
-    """`https://cron.example.com/cron` in its parts."""
+    """The parts of a URL such as `https://cron.example.com/cron`."""
 
     scheme: str
     host: str
-    """As it was written, with a port where there is one."""
+    """Includes the port if the URL has one."""
     path: str
-    """Without a slash at its end; empty for none."""
+    """Without a trailing slash; empty if there is no prefix."""
 
     @property
     def origin(self) -> str:
-        """Scheme and host, as browsers name the site."""
         return f"{self.scheme}://{self.host}"
 
     def is_at(self, host: str, *, with_port: bool = True) -> bool:
-        """Whether a Host header names it; many proxies leave the port out."""
+        """Return whether a Host header matches. Many proxies omit the port."""
         own, other = host_and_port(self.host), host_and_port(host)
         if own is None or other is None or own[0] != other[0]:
             return False
@@ -60,7 +59,7 @@ class PublicAddress(NamedTuple):
 
 
 def host_and_port(host: str) -> tuple[str, int] | None:
-    """Return name and port of a Host header, 0 for no port; None for what is none."""
+    """Return the name and port (0 if absent) of a Host header; None if it is invalid."""
     try:
         parts = urlsplit(f"//{host}")
         name, port = parts.hostname or "", parts.port or 0
@@ -73,12 +72,12 @@ def host_and_port(host: str) -> tuple[str, int] | None:
 
 @lru_cache(maxsize=8)
 def public_address(url: str) -> PublicAddress | None:
-    """Return the parts of an address; None for one that cannot be the cluster's."""
+    """Parse a public URL; None if it is invalid."""
     return None if wrong_public_url(url) else _parts(url)
 
 
 def wrong_public_url(url: str) -> str:
-    """Return what is wrong with an address for the cluster, empty if nothing is."""
+    """Return the error message for an invalid public URL; empty if it is valid."""
     try:
         parts, host = urlsplit(url), host_and_port(urlsplit(url).netloc)
     except ValueError:
@@ -107,7 +106,7 @@ def _parts(url: str) -> PublicAddress:
 
 
 def path_before_ours(path: str) -> str:
-    """Return what stands before our own part of a path: `/cron` of `/cron/jobs/backup`."""
+    """Return the prefix before CronCord's own route, such as `/cron` for `/cron/jobs/backup`."""
     before: list[str] = []
     for part in path.strip("/").split("/"):
         if part in OWN_PATHS or not part:

@@ -16,7 +16,8 @@ class RepositoryHook(Value, frozen=True, kw_only=True):
 
     sender: Forge
     salt: str
-    """Yields the shared secret together with the key in the webhook's URL, which is not stored."""
+    """Combined with the key in the webhook's URL, which is not stored, to derive the shared
+    secret."""
     events: Globs
     branches: Globs = ()
-    """Empty: no filter."""
+    """Empty means no filter."""

@@ -23,7 +23,7 @@ class WorkerKey(Value, frozen=True, kw_only=True):
 
 
 class WorkerIdentity(Value, frozen=True, kw_only=True):
-    """The keys of a worker, and what the cluster has entrusted to it."""
+    """The keys of a worker, and the secrets that it has received."""
 
     name: Name
     current: WorkerKey | None = None
@@ -48,7 +48,7 @@ class WorkerPolicy(Value, frozen=True, kw_only=True):
     """Cluster-wide rules and facts about the credentials of workers."""
 
     requires_keys: bool = False
-    """Whether workers are refused when they join or connect with the cluster secret."""
+    """Whether workers that join or connect with the cluster secret are rejected."""
     exposed_secret: str = ""
     """Key id of the last cluster secret that a worker has known."""
 
@@ -59,7 +59,7 @@ def seal_name(worker: str, key: str) -> str:
 
 
 def name_matches(pattern: str, name: str) -> bool:
-    """Whether a join token's name pattern allows a name. It is empty, a name, or has one `*`."""
+    """Return whether a name fits a join token's pattern: empty, a name, or with one `*`."""
     prefix, star, suffix = pattern.partition("*")
     if not star:
         return pattern in ("", name)
@@ -67,7 +67,7 @@ def name_matches(pattern: str, name: str) -> bool:
 
 
 def as_admitted(known: Node, reported: Node) -> Node:
-    """Return what a node reports about itself, with the attributes that are not its to set.
+    """Return a node's reported attributes, merged with those that the cluster controls.
 
     For feature level 4 and later.
     """

@@ -1,4 +1,4 @@
-"""What a text is that somebody hands over, and the jobs of one in TOML, JSON or YAML."""
+"""Format detection for imported text, and parsing of TOML, JSON and YAML job files."""
 
 import json
 import re
@@ -21,7 +21,7 @@ _AS_ROOT: Final = re.compile(rf"^[ \t]*{_TIMES}[ \t]+root[ \t]+\S", re.MULTILINE
 
 
 def kind_of(text: str) -> TextKind:
-    """Return what a text is. Raises ConfigError for YAML, which nodes do not read."""
+    """Detect the format of `text`. Raises ConfigError for YAML, which nodes do not parse."""
     if text.lstrip()[:1] in {"{", "["} and not _TOML.search(text):
         return _kind_of_json(text)
     if _CRONICLE.search(text):
@@ -40,7 +40,7 @@ def _kind_of_json(text: str) -> TextKind:
     try:
         value = json.loads(text)
     except (ValueError, RecursionError):
-        return "json"  # whoever reads it says what is wrong
+        return "json"  # the parser reports the error later
     rows = value.get("rows", [value]) if isinstance(value, dict) else value
     first = next((row for row in rows if isinstance(row, dict)), {}) if type(rows) is list else {}
     if "plugin" in first or "timing" in first:
@@ -49,7 +49,7 @@ def _kind_of_json(text: str) -> TextKind:
 
 
 def parse(text: str, kind: str) -> Any:
-    """Read TOML, JSON or YAML; raises ValueError saying where it is wrong."""
+    """Parse TOML, JSON or YAML. Raises ValueError with the location of the error."""
     try:
         if kind == "YAML":
             return parse_yaml(text)
@@ -65,7 +65,7 @@ def parse(text: str, kind: str) -> Any:
 
 
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
-    """Return the jobs that a file describes, one or many. Raises ConfigError."""
+    """Return the jobs in a parsed file, which may define one or many. Raises ConfigError."""
     is_one = isinstance(value, dict) and (
         "name" in value or ("script" in value and "jobs" not in value)
     )
@@ -86,7 +86,7 @@ def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
 
 
 def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Refuse a name that stands twice, as TOML and YAML do; the last one would win."""
+    """Reject duplicate keys, as for TOML and YAML; otherwise the last one would win."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
         twice = next(name for name, n in Counter(name for name, _ in pairs).items() if n > 1)

@@ -1,4 +1,4 @@
-"""What has to change so that the cluster's jobs are those of the files. Pure."""
+"""The changes needed to make the cluster's jobs match job files. Pure."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,23 +27,23 @@ class Difference:
 
 @dataclass(frozen=True)
 class JobChange:
-    """What becomes of one job."""
+    """The planned change to one job."""
 
     kind: ChangeKind
     name: str
     spec: JobSpec | None = None
-    """What it is to be; None for a deletion."""
+    """The desired definition; None for a deletion."""
     version: int | None = None
-    """The version that was compared with; None when there is none yet."""
+    """The existing version that was compared; None for a new job."""
     differences: tuple[Difference, ...] = ()
 
 
 def plan(
     wanted: Sequence[JobSpec], current: Mapping[str, dict[str, Any]], *, prune: bool
 ) -> list[JobChange]:
-    """Return one change per job: the wanted ones in their order, then those to delete by name.
+    """Return one change per job: `wanted` in its order, then deletions sorted by name.
 
-    `current` holds jobs by name as the API lists them. Raises Invalid when a name is wanted twice.
+    `current` holds jobs by name as the API lists them. Raises Invalid if a name is defined twice.
     """
     known = {composed(name): name for name in current}
     wanted = [
@@ -64,7 +64,7 @@ def plan(
 def in_saving_order(
     changes: Sequence[JobChange], current: Mapping[str, dict[str, Any]]
 ) -> list[JobChange]:
-    """Return the changes in an order in which no step is refused because of a later one.
+    """Order the changes so that none depends on a later one.
 
     Upstream jobs are saved first. Deletions follow, downstream jobs first.
     """
@@ -82,7 +82,7 @@ def in_saving_order(
 def likely_renames(
     changes: Sequence[JobChange], current: Mapping[str, dict[str, Any]]
 ) -> dict[str, str]:
-    """Return new names with the existing job, absent from the files, that does the same work."""
+    """Map each new name to an existing job that does the same work but is not in the files."""
     defined = {change.name for change in changes if change.spec}
     absent = {_work(job): name for name, job in current.items() if name not in defined}
     new = (change.spec for change in changes if change.spec and change.kind == "create")
@@ -121,9 +121,9 @@ def _fields(spec: JobSpec) -> dict[str, Any]:
 def merged(
     spec: JobSpec, said: Sequence[str], job: dict[str, Any]
 ) -> tuple[ChangeKind, JobSpec, int]:
-    """Return what importing a job does to one that there is, its new spec, and the old version.
+    """Merge an imported job into an existing one; return change kind, spec and old version.
 
-    Only the fields that are `said` change; what a person has set besides stays.
+    Only the fields in `said` change. Other settings are preserved.
     """
     before = listed_fields(job)
     after = {**before, **write_fields({name: getattr(spec, name) for name in said})}
@@ -133,10 +133,10 @@ def merged(
 
 
 def listed_fields(job: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that a person says about a job that the API listed.
+    """Return the writable fields of a job as the API lists it.
 
-    They are read as any job is, so that both sides have the same defaults and spellings; the
-    script is there as its digest.
+    They are parsed like any job definition, so that both sides of a comparison have the same
+    defaults and notation. The script is given as its digest.
     """
     said = {k: v for k, v in job.items() if k not in READ_ONLY}
     fields = _fields(read_job_without_patterns({**said, "script": ":"}))

@@ -1,7 +1,7 @@
-"""Writing jobs as TOML; reading is `tomllib`'s.
+"""A TOML writer for job definitions.
 
-Only what a job is made of: tables of text, numbers, booleans and lists of text, one level deep. Ours
-because people edit the result: tomli-w doubles each backslash of a script, this writes it as it is.
+It supports only the types that jobs use. tomli-w is not used because users edit the result, and it
+doubles each backslash in a script.
 """
 
 import re
@@ -19,7 +19,7 @@ def document(jobs: list[dict[str, Any]]) -> str:
 
 
 def table(fields: Mapping[str, Any], prefix: str = "") -> str:
-    """Return the lines of one table; None, which TOML cannot say, and empty tables are left out."""
+    """Serialize one table, omitting empty tables and None, which TOML cannot represent."""
     said = {k: v for k, v in fields.items() if v is not None and v != {}}
     simple = {k: v for k, v in said.items() if not isinstance(v, Mapping)}
     lines = [f"{_key(k)} = {_value(v)}\n" for k, v in simple.items()]
@@ -51,7 +51,7 @@ def _quoted(text: str) -> str:
 
 
 def _lines(text: str) -> str:
-    """Return text over several lines: as it is if TOML can hold it so, else with escapes."""
+    """Return a multi-line string: literal if TOML allows it, otherwise with escapes."""
     plain = all(c in "\t\n" or (c >= " " and c != "\x7f") for c in text)
     if plain and "'''" not in text and not text.endswith("'"):
         return f"'''\n{text}'''"

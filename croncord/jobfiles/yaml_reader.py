@@ -1,10 +1,10 @@
-"""Reading YAML as people mean it in job files, which is the core schema of YAML 1.2.
+"""YAML parsing for job files, following the YAML 1.2 core schema.
 
-PyYAML reads YAML 1.1, in which the field `on` is a truth value, `022` is eighteen and `22:30` a number of
-minutes. So only its parser is used: here true, false, null and plain decimal numbers are anything but text.
-Names that stand twice are refused instead of the last one winning, and so are tags.
+PyYAML implements YAML 1.1, where the key `on` is a boolean, `022` is 18 and `22:30` is a base-60
+number. Only its parser is therefore used, and every scalar except true, false, null and plain
+decimal numbers is a string. Duplicate keys and tags are rejected.
 
-PyYAML comes with `pip install 'croncord[yaml]'`; nothing else needs it, and nodes never do.
+PyYAML is optional (`pip install 'croncord[yaml]'`). Nothing else needs it, and nodes never do.
 """
 
 import re
@@ -15,7 +15,7 @@ from croncord.errors import ConfigError
 from croncord.text.parsing import exact_number
 
 VALUES_MAX: Final = 1_000_000
-"""Above what 20,000 jobs have."""
+"""More than 20,000 jobs need."""
 
 _WORDS: Final = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
@@ -36,9 +36,9 @@ class _WithPlus(int):
 
 
 def parse_yaml(text: str) -> Any:
-    """Return what the text describes.
+    """Parse a YAML document.
 
-    Raises ValueError saying where it is wrong, ConfigError where PyYAML is not installed.
+    Raises ValueError with the location of the error, or ConfigError if PyYAML is not installed.
     """
     try:
         import yaml  # noqa: PLC0415  # optional: only who writes YAML needs it
@@ -63,7 +63,7 @@ def parse_yaml(text: str) -> Any:
 
 
 def _told(error: Any, text: str) -> str:
-    """Say where the text is wrong, and what is usually meant there."""
+    """Format a parse error with its line number and a hint for common mistakes."""
     mark = error.problem_mark or error.context_mark
     lines = text.splitlines()
     line = lines[mark.line] if mark.line < len(lines) else ""
@@ -75,7 +75,7 @@ def _told(error: Any, text: str) -> str:
 
 
 def _size(node: Any, known: dict[int, int]) -> int:
-    """Return how many values a node makes, without making them: aliases may multiply."""
+    """Count a node's values without building them, since aliases can multiply them."""
     if id(node) not in known:
         inner = [v for _, v in node.value] if node.id == "mapping" else node.value
         known[id(node)] = 1 + (0 if node.id == "scalar" else sum(_size(i, known) for i in inner))
@@ -107,7 +107,7 @@ def _mapping(node: Any) -> dict[str, Any]:
 
 
 def _plain(text: str) -> Any:
-    """Return what a scalar without quotes means."""
+    """Convert an unquoted scalar."""
     if text in _WORDS:
         return _WORDS[text]
     if _WHOLE.fullmatch(text) and len(text) < 20:

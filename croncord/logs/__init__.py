@@ -1,1 +1,1 @@
-"""What runs printed, and the ledger of runs: LMDB stores on every node."""
+"""Run logs and run history, stored in LMDB."""

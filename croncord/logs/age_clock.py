@@ -1,8 +1,8 @@
-"""By what time something is too old to be kept. What it says cannot be undone by setting a clock right.
+"""Rate-limited clock for retention, because correcting a clock cannot undo a deletion.
 
-It never goes faster than a day in an hour, whatever the clock says, and remembers over a restart how far
-it was. So a clock that is a hundred days ahead for a minute makes nothing too old, and one that stays
-ahead does so little by little. A machine that was switched off for a week has caught up in seven hours.
+It advances by at most one day per hour, whatever the system clock does, and persists across
+restarts. A clock that is 100 days ahead for a minute therefore causes no mass deletion, and one
+that stays ahead expires data gradually. A host that was off for a week catches up in seven hours.
 """
 
 import logging
@@ -17,15 +17,15 @@ from croncord.text.os_errors import os_error_text
 log = logging.getLogger(__name__)
 
 PACE: Final = 24
-"""How many times faster than time itself it may go to catch up."""
+"""Maximum speed while catching up, as a multiple of real time."""
 WRITE_SECONDS: Final = 60.0
 
 
 class AgeClock:
-    """Implements `croncord.clock.Clock` for what deletes by age. One of these per node."""
+    """The `Clock` for age-based deletion. There is one per node."""
 
     def __init__(self, clock: ClusterClock, path: Path) -> None:
-        """`path` is where it is kept how far this clock was."""
+        """`path` is the file that persists the clock's position."""
         self._clock = clock
         self._path = path
         remembered = self._remembered()
@@ -35,7 +35,6 @@ class AgeClock:
             self._remember()
 
     def now(self) -> datetime:
-        """Return the time to count ages from."""
         boottime = self._clock.machine.boottime()
         limit = self._reached + timedelta(seconds=PACE * (boottime - self._read_at))
         self._reached, self._read_at = min(self._clock.now(), limit), boottime
@@ -45,11 +44,9 @@ class AgeClock:
         return to_milliseconds(self._reached)
 
     def monotonic(self) -> float:
-        """Return seconds since some fixed point in the past."""
         return self._clock.monotonic()
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for that long."""
         await self._clock.sleep(seconds)
 
     def _remembered(self) -> datetime | None:
@@ -67,5 +64,5 @@ class AgeClock:
             aside.touch(mode=0o600)
             aside.write_text(f"{self._reached.isoformat()}\n", encoding="ascii")
             aside.replace(self._path)
-        except OSError as error:  # the next look tries again; until then it counts in memory
+        except OSError as error:  # retried later; the in-memory value stays valid
             log.warning("cannot write %s: %s", self._path, os_error_text(error))

@@ -1,18 +1,20 @@
-"""Reads stores through and says what is damaged: `python -m croncord.logs.check WHAT ROOT [DAY]`.
+"""Integrity check for log stores: `python -m croncord.logs.check WHAT ROOT [DAY]`.
 
-A process of its own, since a page that is broken may kill the one that follows it. What it finds is
-printed, one line each:
+It runs as a separate process, because reading a corrupted page can crash the reader. WHAT is one
+of:
 
-    output KEY     what is stored of that output is damaged (hexadecimal)
-    sound          the last line: all was read, and besides those outputs nothing is wrong
-    damaged        the last line: the file itself is broken
+- `structure`: visit every page that holds keys, and read the last byte of every value.
+- `content`: decompress every log of a day and compare it with its index row, reading at most
+  `BYTES_PER_SECOND`.
 
-A crash also means a broken file. Any other end without a last line means that the check could not be
-made, for instance for lack of memory or descriptors.
+It prints one line per result:
 
-WHAT is `structure`, which follows every page that
-holds keys and looks at the end of every value, or `content`, which decompresses every output of a
-day and compares it with its row, at most at `BYTES_PER_SECOND`.
+- `output KEY`: the log with this hexadecimal key is corrupted.
+- `sound` (last line): everything was read, and only the listed logs are corrupted.
+- `damaged` (last line): the file itself is corrupted.
+
+A crash also means a corrupted file. Any other exit without a last line means that the check could
+not run, for example for lack of memory or file descriptors.
 """
 
 import os
@@ -40,7 +42,7 @@ from croncord.logs.store import Store
 from croncord.storage.lmdb_env import is_shortage
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
-"""Compressed bytes that a scrub reads: what it takes from a disk, and about 5 % of a core."""
+"""Read rate of a scrub in compressed bytes. It costs about 5% of a core."""
 INDEX_TABLES: Final = (JOURNAL, ROWS, UNSEALED, SETTINGS)
 OUTPUT: Final = "output"
 
@@ -49,7 +51,6 @@ _NICE = 19
 
 
 def main(arguments: list[str]) -> int:
-    """Do what the command line says; returns the exit status."""
     what, root, *rest = arguments
     os.nice(_NICE)
     try:
@@ -58,7 +59,7 @@ def main(arguments: list[str]) -> int:
         else:
             for raw_key in check_content(Path(root), rest[0]):
                 print(OUTPUT, raw_key.hex(), flush=True)  # noqa: T201 - this is a program
-    except Exception as error:  # a broken page can raise anything
+    except Exception as error:  # a corrupted page can raise anything
         if not is_shortage(error.__cause__ or error):
             print(DAMAGED, flush=True)  # noqa: T201 - this is a program
         raise
@@ -67,7 +68,7 @@ def main(arguments: list[str]) -> int:
 
 
 def check_structure(path: Path) -> None:
-    """Follow everything in one environment. Raises DamagedError, or dies of it."""
+    """Traverse one LMDB environment. Corruption raises DamagedError or crashes the process."""
     tables = INDEX_TABLES if path.name == "index" else (BLOCKS,)
     store = Store(path, tables, read_only=True)
     for table in tables:
@@ -82,13 +83,13 @@ def check_structure(path: Path) -> None:
 
 
 def check_content(root: Path, day: str) -> Iterator[bytes]:
-    """Yield the keys of the outputs of a day that are damaged; `all` inlined ones included."""
+    """Yield the keys of a day's corrupted logs, including inline ones."""
     index = Store(root / "index", INDEX_TABLES, read_only=True)
     blocks = None
     pace = _Pace()
     first = day_start(day)
     while rows := _rows(index, first, day):
-        # After the rows are read: blocks are committed first, so the day of these rows exists by now.
+        # Open it after reading the rows: blocks are committed first, so their day exists by now.
         if blocks is None and (root / day).is_dir():
             blocks = Store(root / day, [BLOCKS], read_only=True)
         for raw_key, value in rows:
@@ -127,12 +128,12 @@ def _is_sound(blocks: Store | None, raw_key: bytes, value: bytes, pace: "_Pace")
 
 
 def _covers(row: LogRow, end: int) -> bool:
-    """Whether blocks up to `end` are all there should be; one not sealed may have any length."""
+    """Check that the blocks have the expected length; an unsealed log may have any length."""
     return end == row.size if row.sealed else True
 
 
 def _sound_end(blocks: Store, raw_key: bytes, pace: "_Pace") -> int:
-    """Return where the blocks of an output end. Raises DamagedError for a bad one or a hole."""
+    """Return where a log's blocks end. Raises DamagedError for a corrupted or missing block."""
     end = 0
     key = raw_key
     while True:
@@ -149,7 +150,7 @@ def _sound_end(blocks: Store, raw_key: bytes, pace: "_Pace") -> int:
 
 
 class _Pace:
-    """Spreads the reading over time."""
+    """Read rate limiter."""
 
     def __init__(self) -> None:
         self._debt_seconds = 0.0

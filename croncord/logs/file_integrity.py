@@ -1,6 +1,6 @@
-"""Whether an LMDB file can be used at all: looked up without opening it in this process.
+"""Integrity checks for an LMDB file that do not open it with LMDB in this process.
 
-A page beyond the end of the file, or one that is broken, can kill the program that reads it.
+Reading a corrupted page, or one beyond the end of the file, can crash the reader.
 """
 
 import logging
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 PATIENCE_SECONDS: Final = 30.0
-"""A check that takes longer is broken off and the file used: the scrub looks again later."""
+"""On timeout, the file is used anyway; the scrub checks it again later."""
 DATA_FILE: Final = "data.mdb"
 CHECK: Final = (sys.executable, "-m", "croncord.logs.check")
 SOUND: Final = "sound"
@@ -27,9 +27,9 @@ _log = logging.getLogger(__name__)
 
 
 def is_short(path: Path) -> bool:
-    """Whether the file of an environment ends before its last page, or is gone.
+    """Check whether an environment's file is missing or ends before its last page.
 
-    A page that was never written makes a sound file look so too; `is_damaged` decides.
+    A page that was never written causes a false positive, so confirm with `is_damaged`.
     """
     file = path / DATA_FILE
     try:
@@ -49,7 +49,7 @@ def is_short(path: Path) -> bool:
 
 
 def is_damaged(path: Path) -> bool:
-    """Whether another process, following all pages of an environment, finds it damaged."""
+    """Check an environment for corruption by traversing all its pages in a subprocess."""
     command = [*CHECK, "structure", str(path)]
     try:
         result = subprocess.run(  # noqa: S603 - our own program, no shell
@@ -62,7 +62,7 @@ def is_damaged(path: Path) -> bool:
 
 
 def shows_damage(path: Path, status: int, stdout: str, stderr: str) -> bool:
-    """Whether a finished check found the file damaged or crashed on it.
+    """Return whether a finished check found the file corrupted or crashed on it.
 
     A check that could not start, ran out of a resource or was stopped says nothing about the file.
     """

@@ -1,9 +1,9 @@
-"""Group commit: one thread that writes what has gathered since the last commit.
+"""Group commit: one thread writes everything that has accumulated since the last commit.
 
-What is to be written is collected on the event loop as an immutable batch, written in the thread,
-and settled on the loop again. A batch that the disk refuses is tried again until it goes in, so
-batches are never reordered or lost while the program runs. One refusal is no news: a disk that many share
-has a moment of weakness now and then. The second one is told.
+Pending writes are collected on the event loop as an immutable batch, committed in the thread, and
+settled on the loop again. A failed batch is retried until it succeeds, so batches are never
+reordered or lost while the process runs. Shared disks have transient errors, so only the second
+consecutive failure is reported.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class GroupWriter(Generic[Batch]):
-    """Writes batches one after the other. Made on the event loop; everything is called there."""
+    """Writes batches sequentially. Create and use it only on the event loop."""
 
     def __init__(
         self,
@@ -38,11 +38,11 @@ class GroupWriter(Generic[Batch]):
         relieve: Callable[[], Callable[[], None] | None] = lambda: None,
         retry_seconds: float = RETRY_SECONDS,
     ) -> None:
-        """Take what to do: `collect` and `settle` on the loop, `commit` in the thread.
+        """Start the writer. `collect` and `settle` run on the loop, `commit` in the thread.
 
-        `collect` returns None when nothing waits. `commit` raises StoreError to be called again
-        with the same batch; it must bear being repeated. While it is refused, `relieve` is asked,
-        on the loop, for what makes room on the disk; that is done in the thread, at once.
+        `collect` returns None if nothing is pending. `commit` must be idempotent: if it raises
+        StoreError, it is called again with the same batch. While it fails, `relieve` is called on
+        the loop for a function that frees disk space, which runs in the thread at once.
         """
         self._name = name
         self._collect = collect
@@ -59,14 +59,14 @@ class GroupWriter(Generic[Batch]):
         self._thread = ThreadPoolExecutor(1, thread_name_prefix=name)
         self._task = asyncio.create_task(self._run(), name=name)
         self.failure: StoreError | None = None
-        """Why the last attempt to write did not succeed."""
+        """The current write error, if any."""
 
     def kick(self) -> None:
-        """Something waits to be written within the window."""
+        """Schedule a commit within the commit window."""
         self._wanted.set()
 
     async def flush(self) -> None:
-        """Return when everything that waits now is on disk. Raises StoreError when it stopped."""
+        """Wait until all pending writes are on disk. Raises StoreError if the writer stopped."""
         if self._task.done():
             raise StoreError(f"{self._name} has stopped", hint="Restart this node.")
         done = asyncio.get_running_loop().create_future()
@@ -76,7 +76,7 @@ class GroupWriter(Generic[Batch]):
         await done
 
     async def flush_relief(self) -> None:
-        """Return when what `relieve` gives now is on disk. Raises as `flush` does."""
+        """Wait until the work that `relieve` now returns is on disk. Raises like `flush`."""
         if self._task.done():
             await self.flush()
         done = asyncio.get_running_loop().create_future()
@@ -91,7 +91,7 @@ class GroupWriter(Generic[Batch]):
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     async def close(self) -> None:
-        """Write what waits, once more if the disk refuses, and stop the thread."""
+        """Write what is pending, retrying once on failure, and stop the thread."""
         self._closing.set()
         self._interrupt.set()
         self._hurry.set()
@@ -109,8 +109,8 @@ class GroupWriter(Generic[Batch]):
                 await self._write_once()
             await self._write_once()
         except Exception as error:  # noqa: BLE001 - logged, and told to everybody who waits
-            # A defect or a last refusal: nothing can be written any more. Appenders see `failure`
-            # and go on without the disk.
+            # After a bug or a final write failure, nothing more can be written. Producers see
+            # `failure` and continue without the disk.
             _log.exception("%s stopped", self._name)
             self.failure = StoreError(f"{self._name} stopped: {error}", hint="Restart this node.")
             self._tell(self._waiting, self.failure)
@@ -170,7 +170,7 @@ class GroupWriter(Generic[Batch]):
                 return
 
     async def _make_room(self) -> bool:
-        """Do what makes room; whether anything was done."""
+        """Run the work that frees disk space; return whether to retry the commit at once."""
         if not self._closing.is_set():
             self._interrupt.clear()
         waiting, self._waiting_for_relief = self._waiting_for_relief, []

@@ -1,4 +1,4 @@
-"""Health checks for logs and artifacts that are missing or damaged, reported with a node's vitals."""
+"""Health checks for missing or corrupted logs and artifacts."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -10,7 +10,7 @@ from croncord.logs.output.local import LocalLogs
 from croncord.protocol.ports import Absence
 
 ALARM_TIME: Final = timedelta(hours=24)
-"""How long a loss fails the health check. Nothing brings it back, so it then becomes a warning."""
+"""How long a loss fails the health check. A loss is permanent, so it then becomes a warning."""
 
 _LISTING: Final = (
     "To list the affected runs, search the daemon log on the node that reports this problem: "
@@ -29,7 +29,7 @@ _PROBLEMS: Final = {
 
 
 class LogHealth:
-    """Judges what this node has found out about its copies. Waits for nothing."""
+    """Derives health checks from the known state of this node's copies. Never blocks."""
 
     def __init__(self, *, local: LocalLogs, clock: Clock) -> None:
         self._local = local

@@ -1,4 +1,4 @@
-"""Output of runs, written here and read from anywhere: the port `RunLogs`."""
+"""Log store that writes locally and reads from any node; implements the `RunLogs` port."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from datetime import datetime
@@ -38,7 +38,7 @@ def _nowhere(_node: str) -> str | None:
 
 
 class LogStore:
-    """Implements `croncord.protocol.ports.RunLogs`."""
+    """Implements `RunLogs`."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class LogStore:
         peers: Peers | None = None,
         address_of: Callable[[str], str | None] = _nowhere,
     ) -> None:
-        """Take the local store, this node's name, and how to reach others by name."""
+        """`node` is this node's name; `address_of` resolves the names of other nodes."""
         self.local = local
         self._node = node
         self._peers = peers
@@ -66,60 +66,56 @@ class LogStore:
         address_of: Callable[[str], str | None] = _nowhere,
         disk_bytes: int = 0,
     ) -> "LogStore":
-        """Open the directory and recover what a crash left; see `LocalLogs.open`."""
+        """Open the store and run crash recovery; see `LocalLogs.open`."""
         local = await LocalLogs.open(root, disk_bytes=disk_bytes)
         return cls(local, node=node, peers=peers, address_of=address_of)
 
     async def stop(self) -> None:
-        """Make everything durable and let go of the disk."""
         await self.local.close()
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
-        """Begin or continue an output written on this node; returns where its writer goes on."""
+        """Start or continue a log written on this node; return the offset to append at."""
         return await self.local.begin(key, started_ms=milliseconds(started_at), is_own=True)
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
-        """Add framed bytes at that offset; see `LocalLogs.append`. A full disk is not an error."""
+        """Append frames at `offset`; see `LocalLogs.append`. A full disk is not an error."""
         return await self.local.append(key, offset, frames, may_drop=True)
 
     async def close(self, key: LogKey) -> LogInfo:
-        """Seal; see `LocalLogs.seal`."""
         return await self.local.seal(key)
 
     def rest(self, key: LogKey) -> None:
-        """Who writes it is not connected at present; see `LocalLogs.rest`."""
+        """Mark a log as idle because its writer has disconnected; see `LocalLogs.rest`."""
         self.local.rest(key, lost_writer=True)
 
     def status(self, key: LogKey) -> LogStatus | None:
-        """Return what this node holds, None when nothing. `complete` means sealed."""
+        """Return the status of the local copy, if any. `complete` means sealed."""
         try:
             return self.local.status(key)
         except Invalid:
             return None
 
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Return what this node holds of many outputs; of most perhaps nothing."""
         return self.local.statuses(keys)
 
     async def search(self, order: SearchOrder) -> SearchAnswer:
-        """Search this node's copies; see `croncord.logs.output.search`."""
+        """Search the logs stored on this node."""
         return await self._search.search(order)
 
     async def check(self, key: LogKey) -> LogStatus | None:
-        """Read all of this node's copy through and return what is held, None when not sound."""
+        """Verify the local copy and return its status; None if it is missing or corrupted."""
         await self.local.check(key)
         return self.status(key)
 
     async def fence(self, key: LogKey) -> LogStatus:
-        """Take nothing more from the node that writes it; see `LocalLogs.fence`."""
         return await self.local.fence(key)
 
     async def prefix_sha256(self, key: LogKey, size: int) -> str:
-        """Return the digest of the first framed bytes of this node's copy, empty if it is shorter."""
+        """Return the digest of the local copy's first `size` framed bytes; empty if shorter."""
         return await framed_prefix_sha256(self.local, key, size)
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
+        """Return the frames of small sealed logs; None for large, unsealed or missing ones."""
         return await self.local.whole(keys)
 
     async def absence(self, key: LogKey, closed: LogInfo, holders: Sequence[str]) -> Absence | None:
@@ -132,24 +128,24 @@ class LogStore:
         return found.get(key)
 
     def is_deleted(self, key: LogKey) -> bool:
-        """Whether this node does not store the log because disk space or retention did not allow it."""
+        """Check whether this node gave up the log because of disk space or retention."""
         return self.local.is_given_up(key) or self.local.gaps.is_deleted(key)
 
     def damaged(self, key: LogKey) -> bool:
-        """Whether this node holds the output and found it damaged."""
+        """Check whether the local copy is known to be corrupted."""
         try:
             return self.local.is_damaged(key)
         except Invalid:
             return False
 
     async def delete(self, keys: Sequence[LogKey]) -> None:
-        """Forget these outputs on this node."""
+        """Delete these logs on this node only."""
         await self.local.delete(keys)
 
     async def frames(
         self, key: LogKey, *, offset: int = 0, follow: bool = False
     ) -> AsyncIterator[bytes]:
-        """Yield framed bytes of this node's copy; see `croncord.logs.output.reading.local_frames`."""
+        """Yield the frames of the local copy; see `local_frames`."""
         stream = local_frames(self.local, key, offset=offset, follow=follow)
         async with closing(stream) as pieces:
             async for data in pieces:
@@ -164,13 +160,14 @@ class LogStore:
         stream: Literal["stdout", "stderr"] | None = None,
         follow: bool = False,
     ) -> AsyncIterator[LogChunk]:
-        """Yield chunks from this node's copy or the first holder that answers.
+        """Yield chunks from the local copy or the first holder that responds.
 
-        A source that breaks off is followed by the next one at the same place; when all are tried
-        without a byte more, what this node has is what there is. When that is damaged, what is
-        sound of it is given with a `system` chunk in place of each gap, and StoreError at the end.
-        Raises NotFound when nobody has it, Unreachable when the holders do not answer, StoreError
-        when the only copy is damaged, Invalid when `offset` is not where a chunk ended.
+        If a source fails, the next one continues at the same offset. When no source makes progress,
+        the local copy is the fallback. If that is corrupted, its intact parts are yielded with a
+        `system` chunk for each gap, and StoreError is raised at the end.
+
+        Raises NotFound if no node has the log, Unreachable if the holders do not respond, and
+        Invalid if `offset` is not the end of a chunk.
         """
         if offset < 0:
             raise Invalid([FieldError("offset", "must not be negative")])
@@ -211,7 +208,7 @@ class LogStore:
                     yield chunk
 
     async def _sound_parts(self, key: LogKey, decoder: ChunkDecoder) -> AsyncIterator[LogChunk]:
-        """Yield what can be read of a damaged output, and say where something is missing."""
+        """Yield the intact parts of a corrupted log, with a marker for each gap."""
         while True:
             try:
                 async with closing(self.frames(key, offset=decoder.offset)) as pieces:
@@ -242,7 +239,7 @@ class LogStore:
         return lambda offset: peers.log_stream(address, key, offset=offset, follow=False)
 
     def _is_current(self, key: LogKey) -> bool:
-        """Whether this node's copy is whole, or growing here."""
+        """Check whether the local copy is sealed or receiving live data."""
         try:
             live = self.local.live(key)
             if live is not None:
@@ -259,9 +256,9 @@ class LogStore:
                 yield self._peers, address
 
     async def tail_offset(self, key: LogKey, lines: int, *, holders: Sequence[str] = ()) -> int:
-        """Return the framed offset from which at least so many last lines follow, or 0.
+        """Return the framed offset from which at least the last `lines` lines follow, or 0.
 
-        Asks the holders in turn when this node's copy is not current. Raises as `read` does.
+        Queries the holders in turn if the local copy is not current. Raises like `read`.
         """
         failure: CronCordError = NotFound(f"no node has the logs of run {key.run_id}")
         if not self._is_current(key) or self.damaged(key):
@@ -276,7 +273,7 @@ class LogStore:
 
 
 def _weightier(failure: CronCordError, error: CronCordError) -> CronCordError:
-    """Return which of two failures to tell: damage, then silence, then that nothing is there."""
+    """Return the error to report: corruption before unreachable before not found."""
     if isinstance(failure, StoreError) or isinstance(error, NotFound):
         return failure
     return error

@@ -1,14 +1,13 @@
-"""What is deleted when: by age, by number and bytes per job, and by room on this node's disk.
+"""Retention of logs and run records: by age, by runs and bytes per job, and by disk space.
 
-Age, number and bytes are functions of the ledger and of what the jobs say, which are the same on every
-node: each node applies them to what it holds, so a deletion reaches every copy without a message, and a
-node that was away catches up by doing the same. A disk with too little room is a node's own affair: it
-gives up its oldest days, and the other nodes keep theirs.
+The age, run and byte limits depend only on the run history and the job settings, which are the same
+on every node. Each node applies them to its own data, so a deletion reaches every copy without a
+message, and a node that was down catches up the same way. Disk space is handled per node: a node
+that is short of it deletes its oldest days, and the others keep theirs.
 
-A job may keep fewer or more than the rest. Whole days are removed as files once no job keeps them; of a
-day that only some jobs keep, the others' outputs are deleted one by one.
-
-Everything is done in small bites between which writers go on.
+Jobs can override the limits. A day's files are removed once no job retains that day; until then,
+expired logs are deleted individually. All work is done in small batches so that writers are not
+blocked.
 """
 
 import asyncio
@@ -38,12 +37,12 @@ JOBS_AT_ONCE: Final = 200
 FLUSH_SECONDS: Final = 1.0
 """How long a pass waits for unwritten records. A full disk needs the pass before it can write them."""
 SOON: Final = timedelta(minutes=15)
-"""Rows of later times are not counted: a clock that is ahead makes thousands, and they would push out
-what really ran before they are taken back."""
+"""Records scheduled further ahead are not counted. A clock that runs ahead creates thousands, which
+would displace real runs before they are retracted."""
 _AT_ONCE = DELETED_AT_ONCE
 _log = logging.getLogger(__name__)
 Wishes = Mapping[str, model.Retention]
-"""What the jobs say that say anything, by job id."""
+"""Retention overrides by job ID."""
 
 
 def wishes(jobs: Iterable[Job]) -> Wishes:
@@ -53,7 +52,7 @@ def wishes(jobs: Iterable[Job]) -> Wishes:
 
 
 class Retention:
-    """Deletes what is not to be kept. One of these per node."""
+    """Deletes expired logs and run records. There is one per node."""
 
     def __init__(
         self,
@@ -81,17 +80,17 @@ class Retention:
         """The settings and dates with which the age of every job's records was last checked."""
 
     async def run(self) -> None:
-        """Look again and again; cancel to stop."""
+        """Apply retention periodically until cancelled."""
         while True:
             try:
                 await self.apply()
             except StoreError as error:
-                # What was not deleted now is deleted by the next pass.
+                # The next pass deletes the rest.
                 _log.warning("retention cleanup failed: %s", error)
             await self._clock.sleep(PASS_SECONDS)
 
     async def apply(self) -> None:
-        """Delete all that is not to be kept. Raises StoreError."""
+        """Run one retention pass. Raises StoreError."""
         with suppress(TimeoutError, StoreError):
             async with asyncio.timeout(FLUSH_SECONDS):
                 await self._ledger.flush()
@@ -108,7 +107,7 @@ class Retention:
         await self._by_room()
 
     def oldest(self) -> datetime:
-        """Return the first instant of what any job keeps."""
+        """Return the earliest time that any job retains."""
         return self._oldest(self._wishes())
 
     def _oldest(self, settings: Wishes) -> datetime:
@@ -117,7 +116,7 @@ class Retention:
         return min(by_age, self._needed_since())
 
     def _active_steps(self) -> Iterator[Run]:
-        """Yield the active runs whose workflow runs must be kept: steps read their inputs from them."""
+        """Yield active runs whose workflow runs must be kept, as steps read inputs from them."""
         return (run for run in self._active_runs() if run.upstream or run.inherited.is_backfill)
 
     def _needed_since(self) -> datetime:
@@ -136,7 +135,7 @@ class Retention:
             await self._ledger.delete([run_id.decode() for run_id, _ in rows])
 
     async def _by_age_of_job(self, settings: Wishes, longest: datetime) -> None:
-        """Delete what is too old for its own job, though others keep as old ones."""
+        """Delete the runs that have expired for their own job but not for all jobs."""
         now, needed = self._clock.now(), self._needed_since()
         default = oldest_kept(now, self._keep.days)
         inputs = (settings, longest, needed, default)
@@ -165,7 +164,7 @@ class Retention:
                 await self._local.drop_day(day)
 
     async def _days(self) -> list[str]:
-        """Days on disk, and those before them that the index still knows, oldest first."""
+        """Return the days on disk and the oldest day in the index, oldest first."""
         disk = self._local.disk
         days = set(disk.days.names())
         rows = await self._local.in_thread(lambda: disk.outputs(b"", 1))
@@ -196,7 +195,7 @@ class Retention:
             await self._delete([run for run in runs if run.flow_id not in needed])
 
     async def _delete(self, runs: list[Run]) -> None:
-        # Under 0 are the files that a run was given.
+        # Attempt 0 holds a run's input files.
         outputs = [LogKey(run.id, number) for run in runs for number in range(run.attempt + 1)]
         keys = [key for output in outputs for key in (output, output.files)]
         for key in keys:
@@ -227,6 +226,6 @@ class Retention:
 
 
 def oldest_kept(now: datetime, days: int) -> datetime:
-    """Return the first instant of what is kept: the beginning of a UTC day, as days are dropped whole."""
+    """Return the retention cutoff: the start of a UTC day, since days are dropped whole."""
     day = now.astimezone(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
     return day - timedelta(days=days)

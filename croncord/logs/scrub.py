@@ -1,7 +1,7 @@
-"""The scrub: reads stored logs and run records to find corruption that no reader has met.
+"""Background scrub: reads stored logs and run records to detect corruption early.
 
-Logs are read in a separate process, one day at a time, newest first; see `croncord.logs.check`. A
-corrupted log is noted, so that it is fetched again. A day whose file is broken is set aside.
+Logs are read in a separate process, one day at a time, newest first. A corrupted log is marked so
+that it is fetched again. A day with a corrupted file is moved aside.
 
 A pass reads the newest days and a share of the others. The clock selects the share, so restarts
 neither repeat nor postpone it. All logs are read at once only after a file was lost.
@@ -28,22 +28,22 @@ from croncord.logs.output.local import LocalLogs
 from croncord.logs.start_check import NEWEST_DAYS
 
 FIRST_PAUSE_SECONDS: Final = 5.0
-"""After the start, which has enough to do."""
+"""Delay of the first pass, to keep it out of the busy startup phase."""
 PAUSE_SECONDS: Final = 6 * 3600.0
-"""Between two passes."""
+"""Interval between passes."""
 OFFSET_SECONDS: Final = 22 * 60.0
-"""Passes begin so long after the full hour, at which many jobs are due."""
+"""Passes start this long after the full hour, when many jobs are due."""
 SHARES: Final = 28
-"""So many passes, one week, read everything."""
+"""Passes needed to read everything: one week."""
 SMALL_INDEX_LOGS: Final = 100_000
-"""An index with at most so many logs is cheap enough to read at startup and in every pass."""
+"""An index with at most this many logs is cheap enough to read at startup and in every pass."""
 
 _INDEX = "index"
 _log = logging.getLogger(__name__)
 
 
 class Scrub:
-    """Looks for damage on this node's disk."""
+    """Checks this node's disk for corruption."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Scrub:
         self._first_pause_seconds = first_pause_seconds
 
     async def run(self) -> None:
-        """Scrub for ever; cancel to stop."""
+        """Scrub until cancelled."""
         days, lost = self._local.disk.days, asyncio.Event()
         days.on_loss = partial(asyncio.get_running_loop().call_soon_threadsafe, lost.set)
         try:
@@ -70,7 +70,7 @@ class Scrub:
                 try:
                     await work()
                 except (StoreError, OSError) as error:
-                    # Nothing is known to be wrong; a later pass looks again.
+                    # This is no sign of corruption; a later pass retries.
                     _log.warning("the integrity check of stored logs failed to complete: %s", error)
                 now = self._clock.now().timestamp() - OFFSET_SECONDS
                 number, elapsed = divmod(now, PAUSE_SECONDS)
@@ -121,7 +121,7 @@ class Scrub:
                 await self._set_aside_if_broken(day)
                 found = await _read_through("content", root, day)
             for key in map(unpack, found or ()):
-                if self._local.row(key) is not None:  # else retention deleted it meanwhile
+                if self._local.row(key) is not None:  # unless retention deleted it meanwhile
                     self._local.note_damage(key)
 
     async def _set_aside_if_broken(self, day: str) -> None:
@@ -132,7 +132,7 @@ class Scrub:
             await self._local.in_thread(partial(disk.days.set_aside, day, generation, cause))
 
     async def _days(self) -> list[str]:
-        """Days that the index knows or the disk has, newest first."""
+        """Return the days in the index or on disk, newest first."""
         disk = self._local.disk
         days = set(disk.days.names())
         first = b""
@@ -153,7 +153,7 @@ def _due(days: Iterable[str], share: int) -> list[str]:
 
 
 async def _read_through(what: str, path: Path, *day: str) -> list[bytes] | None:
-    """Return the keys of the outputs that were found damaged; None when a file itself is."""
+    """Run the check process; return the corrupted logs' keys, or None for a corrupted file."""
     process = await asyncio.create_subprocess_exec(
         *CHECK, what, path, *day, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
     )

@@ -1,7 +1,7 @@
-"""Before the stores are opened: a file that would break this program is set aside.
+"""Startup check that moves aside store files that could crash the daemon.
 
-A mark in the directory tells that the last life did not end properly. Then, and whenever the index
-is shorter than its last page, files are read through in a process of their own first.
+A marker file shows that the last shutdown was unclean. In that case, or if the index is truncated,
+files are verified in a subprocess before they are opened.
 """
 
 import logging
@@ -14,14 +14,14 @@ from croncord.logs.output.days import name_aside
 from croncord.logs.output.keys import is_day
 
 NEWEST_DAYS: Final = 2
-"""So many days are checked before the start, the others by the scrub."""
+"""Days checked at startup. The scrub checks the others."""
 
 _MARK = "in-use"
 _log = logging.getLogger(__name__)
 
 
 def mark_open(root: Path) -> None:
-    """Note that the stores are in use; on a full disk the note may be missing."""
+    """Create the in-use marker. On a full disk, this may only log a warning."""
     try:
         (root / _MARK).touch(mode=0o600)
     except OSError as error:
@@ -29,12 +29,12 @@ def mark_open(root: Path) -> None:
 
 
 def mark_closed(root: Path) -> None:
-    """Note that they were closed properly."""
+    """Remove the in-use marker after a clean shutdown."""
     (root / _MARK).unlink(missing_ok=True)
 
 
 def check_before_open(root: Path) -> None:
-    """Set aside what is broken. Raises StoreError when even that is refused."""
+    """Move corrupted environments aside. Raises StoreError if that fails."""
     index = root / "index"
     to_check = [index] if index.is_dir() and is_short(index) else []
     if (root / _MARK).exists():
@@ -46,16 +46,16 @@ def check_before_open(root: Path) -> None:
 
 
 def set_aside_if_cut_short(path: Path) -> None:
-    """Set the directory aside when its file is shorter than it says and cannot be read.
+    """Move an environment aside if its file is truncated and unreadable.
 
-    Blocks. Raises StoreError when even that is refused.
+    Blocks. Raises StoreError if the move fails.
     """
     if path.is_dir() and is_short(path) and is_damaged(path):
         set_aside(path)
 
 
 def set_aside(path: Path) -> None:
-    """Rename the directory of a damaged environment. Raises StoreError."""
+    """Rename the directory of a corrupted environment. Raises StoreError."""
     target = name_aside(path)
     try:
         path.rename(target)

@@ -1,4 +1,4 @@
-"""The stores of outputs, rows and the audit trail: tables of bytes to bytes, sorted by key.
+"""LMDB wrapper for logs, run history and the audit log: sorted tables of bytes to bytes.
 
 Read transactions are short by construction: `read()` is a plain context manager for code that does
 not await.
@@ -24,7 +24,7 @@ _DAMAGED_HINT = (
 
 
 class Reading:
-    """A snapshot of a store, inside `Store.read()` or `Store.write()`."""
+    """A snapshot of a store, valid inside `Store.read()` or `Store.write()`."""
 
     def __init__(self, transaction: Any, tables: dict[str, Any]) -> None:
         self._transaction = transaction
@@ -41,18 +41,16 @@ class Reading:
         return number
 
     def get(self, table: str, key: bytes) -> bytes | None:
-        """Return the value of a key, None when there is none."""
         value: bytes | None = self._transaction.get(key, db=self._tables[table])
         return value
 
     def from_key(self, table: str, key: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield keys and values in order, from the first key not below `key`."""
+        """Yield keys and values in order, starting at `key`."""
         cursor = self._transaction.cursor(db=self._tables[table])
         if cursor.set_range(key) if key else cursor.first():
             yield from cursor.iternext()
 
     def count(self, table: str) -> int:
-        """Return how many keys a table has."""
         count: int = self._transaction.stat(db=self._tables[table])["entries"]
         return count
 
@@ -64,22 +62,20 @@ class Reading:
 
 
 class Writing(Reading):
-    """A change of a store, inside `Store.write()`."""
+    """A write transaction, valid inside `Store.write()`."""
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
-        """Set a key."""
         self._transaction.put(key, value, db=self._tables[table])
 
     def delete(self, table: str, key: bytes) -> None:
-        """Remove a key, if it is there."""
+        """Remove a key if it exists."""
         self._transaction.delete(key, db=self._tables[table])
 
     def clear(self, table: str) -> None:
-        """Remove all keys."""
         self._transaction.drop(self._tables[table], delete=False)
 
     def delete_prefix(self, table: str, prefix: bytes, *, first: bytes = b"") -> None:
-        """Remove all keys that begin so, from `first` on."""
+        """Remove all keys with this prefix, starting at `first`."""
         cursor = self._transaction.cursor(db=self._tables[table])
         found = cursor.set_range(first or prefix)
         while found and cursor.key().startswith(prefix):
@@ -87,9 +83,9 @@ class Writing(Reading):
 
 
 class Store:
-    """One LMDB environment: a directory with some tables of bytes to bytes, sorted by key.
+    """One LMDB environment: a directory of sorted tables of bytes to bytes.
 
-    Reads may come from any thread, writes from one thread at a time.
+    Any thread may read; only one at a time may write.
     """
 
     def __init__(
@@ -120,11 +116,11 @@ class Store:
         return os.stat(self._file).st_size  # noqa: PTH116  before each look, and a path is slow
 
     def _check_file(self) -> None:
-        """Raise DamagedFileError when the file is gone or shorter than it was.
+        """Raise DamagedFileError if the file is missing or has shrunk.
 
-        LMDB never makes it shorter, and reading a page beyond its end would kill this program.
+        LMDB never shrinks it, and reading a page beyond its end would crash the process.
         """
-        seen = self._size_seen  # first: another thread may see it grow meanwhile
+        seen = self._size_seen  # read first: another thread may see the file grow
         try:
             size = self._file_size()
         except FileNotFoundError as error:
@@ -143,12 +139,12 @@ class Store:
 
     @property
     def map_bytes(self) -> int:
-        """The most it can hold; less than asked for where address space is short."""
+        """The maximum size; less than requested if address space is limited."""
         return self._environment.map_bytes
 
     @contextmanager
     def read(self) -> Iterator[Reading]:
-        """See one snapshot. Raises StoreError when the disk refuses, DamagedFileError for a bad file."""
+        """Open a read transaction. Raises StoreError, or DamagedFileError for a corrupted file."""
         self._check_file()
         try:
             with (
@@ -161,21 +157,21 @@ class Store:
 
     @contextmanager
     def write(self) -> Iterator[Writing]:
-        """Change it; on disk when this returns. An exception undoes all. Raises as `read` does."""
+        """Open a write transaction, durable on exit. Rolls back on error; raises like `read`."""
         self._check_file()
         try:
             with self._environment.begin(write=True) as transaction:
                 yield Writing(transaction, self._environment.tables)
         except (LmdbError, SystemError, OSError) as error:
             raise _explained(error, self.path) from error
-        self._check_file()  # to know how large it has become
+        self._check_file()  # record the new file size
 
     def free_dead_readers(self) -> None:
-        """Give back the reader slots of processes that were killed."""
+        """Release the reader slots of killed processes."""
         self._environment.free_dead_readers()
 
     def close(self) -> None:
-        """Close it. Nothing may be reading."""
+        """Close the store. No read may be in progress."""
         self._environment.close()
 
 
@@ -187,7 +183,7 @@ def _explained(error: Exception, path: Path) -> StoreError:
 
 
 def _sync_directory(path: Path) -> None:
-    """Make a new name survive a power cut; LMDB syncs its file but not the directory."""
+    """Make a new directory entry durable; LMDB syncs its file but not the directory."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

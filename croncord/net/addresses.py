@@ -1,4 +1,4 @@
-"""Addresses of nodes: how they are written, and what this machine can say of them."""
+"""Parsing and classification of network addresses and URLs."""
 
 import ipaddress
 import re
@@ -15,7 +15,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 def split_address(text: str, setting: str) -> tuple[str, int]:
-    """Read HOST:PORT, with brackets around an IPv6 host."""
+    """Parse HOST:PORT. An IPv6 host is written in brackets."""
     host, colon, port = text.strip().rpartition(":")
     if "://" in text:
         plain = text.strip().partition("://")[2].rstrip("/")
@@ -29,7 +29,7 @@ def split_address(text: str, setting: str) -> tuple[str, int]:
 
 
 def network_of(text: str, setting: str) -> Network:
-    """Read an address or a network such as 10.0.0.0/8."""
+    """Parse an IP address or a network such as 10.0.0.0/8."""
     try:
         return ipaddress.ip_network(text)
     except ValueError as error:
@@ -39,7 +39,7 @@ def network_of(text: str, setting: str) -> Network:
 
 
 def with_scheme(url: str, scheme: Literal["http", "https"]) -> str:
-    """Return the address with that scheme and the same port, also where the port was left out."""
+    """Return the URL with another scheme and the same port, even if the port was implicit."""
     parts = urlsplit(url)
     if parts.scheme == scheme:
         return url
@@ -49,7 +49,7 @@ def with_scheme(url: str, scheme: Literal["http", "https"]) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine can reach the address. Names other than localhost count as no."""
+    """Whether the host is a loopback address or `localhost`. Names are not resolved."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -57,12 +57,11 @@ def is_loopback(host: str) -> bool:
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether the address stands for all addresses of a machine."""
     return host in ("0.0.0.0", "::")  # noqa: S104  # compared, not listened on
 
 
 def is_private_way(url: str) -> bool:
-    """Whether what is sent to the address cannot be read on the way: HTTPS, or this machine."""
+    """Whether traffic to the URL is safe from eavesdropping: HTTPS, or HTTP to loopback."""
     try:
         parts = urlsplit(url)
     except ValueError:
@@ -74,7 +73,7 @@ def is_private_way(url: str) -> bool:
 
 
 def address_towards(url: str) -> str:
-    """Return this machine's own address on the way to a node; nothing is sent."""
+    """Return the local IP address of the route to a URL, without sending any packets."""
     try:
         parts = urlsplit(url)
         host, port = parts.hostname or "", parts.port or HTTP_PORT
@@ -83,12 +82,12 @@ def address_towards(url: str) -> str:
             probe.connect((host, port))
             own: str = probe.getsockname()[0]
     except (OSError, ValueError):
-        return ""  # the defaults stay; the cluster says what is wrong with them
+        return ""  # keep the defaults; the cluster reports if they are unusable
     return f"[{own}]" if ":" in own else own
 
 
 def is_own(host: str) -> bool:
-    """Whether something on this machine can listen there."""
+    """Whether a local socket can bind to the host."""
     try:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class CallError(Exception):
-    """There was no answer; the message says why."""
+    """The request got no usable response. The message gives the cause."""
 
 
 class ProxyError(aiohttp.ClientError):
@@ -34,7 +34,7 @@ class ProxyError(aiohttp.ClientError):
 
 
 def wrong_url(url: str) -> str:
-    """Return what is wrong with an address, empty if nothing is."""
+    """Return why a URL is invalid; empty if it is valid."""
     try:
         parts = urlsplit(url)
         is_whole = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
@@ -52,7 +52,7 @@ def mail_address_error(address: str) -> str:
 
 
 def shown_url(url: str) -> str:
-    """Return the part of an address that is no secret: not its path, query, user or password."""
+    """Return the URL without the parts that may be secret: credentials, path and query."""
     parts = urlsplit(url)
     host = parts.hostname or ""
     host = f"[{host}]" if ":" in host else host
@@ -224,7 +224,7 @@ async def read_body(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
 
 
 def _connection_error_text(host: str, error: Exception) -> str:
-    """Use only the words of OpenSSL and the operating system: aiohttp's may contain the URL."""
+    """Describe the error from OpenSSL or OS messages only. aiohttp's may contain the URL."""
     cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
     if isinstance(cause, ssl.SSLError):
         return tls_error_text(host, cause)

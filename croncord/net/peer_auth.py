@@ -1,12 +1,12 @@
-"""How nodes prove to each other that they know the cluster secret. Pure.
+"""Authentication of requests between nodes with the cluster secret.
 
-Each request is signed with HMAC-SHA256 (RFC 2104) over method, address, path with query, digest of
-the body, time and a nonce used once. The address is the one the receiver advertises, so a request
-caught on the way to one node is worthless at another. A nonce is remembered as long as its time
-would be accepted; a restart forgets them.
+Each request is signed with HMAC-SHA256 (RFC 2104) over the method, host and port, path with query,
+body digest, timestamp and a nonce. Host and port are those that the receiver advertises, so an
+intercepted request cannot be replayed to another node. Nonces are kept in memory for as long as
+their timestamps are acceptable, and are lost on restart.
 
-Answers are not signed: without TLS, what a node reads from another is as trustworthy as the
-network. Finished output is checked against the digest that the cluster agreed on.
+Responses are not signed, so without TLS they are only as trustworthy as the network. Finished logs
+are verified against their committed digest.
 """
 
 import hashlib
@@ -19,8 +19,7 @@ from urllib.parse import urlsplit
 from croncord.errors import Unauthenticated
 
 WINDOW_SECONDS: Final = 300
-"""How far the clocks of two nodes may be apart. Wide, so that a node whose clock is off can still
-report that."""
+"""The maximum clock skew. It is large so that a node with a wrong clock can still report it."""
 
 TIME: Final = "Croncord-Time"
 NONCE: Final = "Croncord-Nonce"
@@ -35,14 +34,13 @@ _HINT = "Use the same secret file on all nodes, synchronize their clocks, and co
 
 
 def authority(url: str) -> str:
-    """Return host and port of a node's address, always with the port, in lower case."""
+    """Return the URL's `host:port` in lower case, with an explicit port."""
     parts = urlsplit(url)
     port = parts.port or _DEFAULT_PORTS.get(parts.scheme, 0)
     return f"{(parts.hostname or '').lower()}:{port}"
 
 
 def body_digest(body: bytes) -> str:
-    """Return the digest that stands for a body in the signature."""
     return hashlib.sha256(body).hexdigest()
 
 
@@ -55,10 +53,10 @@ class PeerSigner:
     def headers(
         self, method: str, url: str, target: str, *, body: bytes, now_ms: int, nonce: str
     ) -> dict[str, str]:
-        """Return the headers that prove the request.
+        """Return the authentication headers of a request.
 
-        `url` is the node's advertised address, `target` the path and query as sent, `now_ms`
-        milliseconds since 1970, `nonce` something never used before.
+        `url` is the receiver's advertised URL, `target` the path and query as sent, and `now_ms`
+        the Unix time in milliseconds. `nonce` must be unique.
         """
         digest = body_digest(body)
         signature = _signature(
@@ -68,7 +66,7 @@ class PeerSigner:
 
 
 class PeerVerifier:
-    """Checks requests from other nodes, each at most once."""
+    """Verifies requests from other nodes and rejects replays."""
 
     def __init__(
         self,
@@ -78,18 +76,17 @@ class PeerVerifier:
         accepted: Sequence[bytes] = (),
         window_seconds: int = WINDOW_SECONDS,
     ) -> None:
-        """Take the cluster secret, others that are accepted, and the address this node advertises."""
+        """Take the cluster secret, this node's advertised URL and other accepted secrets."""
         self._keys = [_key(each) for each in (secret, *accepted)]
         self._authority = authority(url)
         self._window_ms = window_seconds * 1000
-        self._seen: OrderedDict[str, int] = OrderedDict()  # finds its oldest at once
-        """Nonce -> when it arrived, oldest first."""
+        self._seen: OrderedDict[str, int] = OrderedDict()  # O(1) access to the oldest
+        """Arrival time by nonce, oldest first."""
 
     def check(self, method: str, target: str, headers: Mapping[str, str], *, now_ms: int) -> str:
-        """Return the digest that the body must have, to be compared before the body is used.
+        """Verify a request and return the digest that the caller must compare with the body.
 
-        Raises Unauthenticated when the request was not signed with the secret for this node, was
-        seen before, or is too old.
+        Raises Unauthenticated for a bad signature, a replay or a timestamp outside the window.
         """
         digest = self.check_signature(method, target, headers)
         stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
@@ -109,12 +106,10 @@ class PeerVerifier:
     def check_signature(
         self, method: str, target: str, headers: Mapping[str, str], *, called: str = ""
     ) -> str:
-        """Return that digest, whenever the request was made and however often.
+        """Verify only the signature and return the body digest. Raises Unauthenticated.
 
-        For what does no harm when it is repeated and must be answered to a node whose clock is wrong.
-        `called` is the address that the caller used, where it need not know what this node advertises:
-        a request that is signed for that one counts too.
-        Raises Unauthenticated.
+        For requests that are safe to replay and must work despite a wrong clock. A signature for
+        the URL `called` is also accepted, for callers that may not know this node's advertised URL.
         """
         stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
         digest, given = headers.get(DIGEST, ""), headers.get(SIGNATURE, "")
@@ -130,7 +125,7 @@ class PeerVerifier:
         return digest
 
     def _remember(self, nonce: str, now_ms: int) -> None:
-        # A stamp may lie one window in the future and be accepted until one window after that.
+        # A timestamp can be one window ahead, and stays valid for another window after that.
         oldest = now_ms - 2 * self._window_ms
         while self._seen and self._seen[old := next(iter(self._seen))] < oldest:
             del self._seen[old]
@@ -138,7 +133,7 @@ class PeerVerifier:
 
 
 def _milliseconds(stamp: str) -> int:
-    """Return the number, or one that is far from any time that could be meant."""
+    """Parse a timestamp. An invalid one becomes a value far outside any window."""
     is_number = stamp.isascii() and stamp.isdigit() and len(stamp) <= _STAMP_LENGTH_MAX
     return int(stamp) if is_number else -(10**_STAMP_LENGTH_MAX)
 

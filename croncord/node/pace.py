@@ -1,4 +1,4 @@
-"""Lets the work for many runs go on a little at a time, so that requests are answered in between."""
+"""Throttling of per-run work, so that the event loop serves requests during a burst of runs."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,26 +9,31 @@ T = TypeVar("T")
 TASKS_A_ROUND: Final = 2
 THREADS: Final = 2
 HUNG_SECONDS: Final = 0.05
-"""A thread that takes longer waits for something, a directory of users perhaps, and is not counted."""
+"""A thread that takes longer is assumed to be blocked, e.g. on a user lookup, and frees its
+slot."""
 
 
 class Pace:
-    """Each goes on in the order in which it came."""
+    """First-in, first-out throttle for tasks and threads."""
 
     def __init__(self) -> None:
         self._tasks = asyncio.Semaphore(TASKS_A_ROUND)
         self._threads = asyncio.Semaphore(THREADS)
 
     async def turn(self) -> None:
-        """Return at once when few came in this round of the loop, else in a later one.
+        """Wait for a slot in this or a later iteration of the event loop.
 
-        The loop does all that is ready before it looks at its sockets again, and a request needs some ten rounds.
+        The loop runs all ready callbacks before it polls its sockets again, and a request needs
+        about ten iterations.
         """
         await self._tasks.acquire()
         asyncio.get_running_loop().call_soon(self._tasks.release)
 
     async def to_thread(self, work: Callable[[], T]) -> T:
-        """Do it in a thread when few are at work: each takes the interpreter from the loop, and more gain nothing."""
+        """Run `work` in a thread, with limited concurrency.
+
+        Each thread competes with the event loop for the GIL, and more threads are not faster.
+        """
         await self._threads.acquire()
         is_counted = True
 

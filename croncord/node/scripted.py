@@ -1,7 +1,8 @@
-"""A machine on which nothing runs: scripts act out what a test or a simulation says.
+"""Fake runner for tests and simulations, which starts no real processes.
 
-`ScriptedMachine` is what outlives the daemon (the shims and run directories of the real one),
-`ScriptedRunner` one life of the daemon on it. Only the clock that is given makes time pass.
+`ScriptedMachine` holds the state that survives a daemon restart, like real shims and run
+directories. `ScriptedRunner` lasts as long as one daemon process. Time advances only through the
+injected clock.
 """
 
 import asyncio
@@ -26,20 +27,20 @@ from croncord.protocol.ports import (
 
 
 class Play(msgspec.Struct, frozen=True, kw_only=True):
-    """What a script does."""
+    """The behavior of a simulated script."""
 
     seconds: float = 0.0
-    """How long it runs when nobody ends it."""
+    """Run time, unless the script is killed first."""
     exit_code: int = 0
     output: bytes = b""
     term_seconds: float | None = 0.0
-    """How long it takes to end after TERM; None: only KILL ends it."""
+    """Time to exit after SIGTERM. None means that the script ignores SIGTERM."""
     start_error: str = ""
-    """Why it cannot be started."""
+    """If set, the script fails to start with this message."""
 
 
 class Part:
-    """One script being played."""
+    """One simulated attempt."""
 
     def __init__(self, request: LaunchRequest, play: Play, started_at: datetime) -> None:
         self.request = request
@@ -53,27 +54,25 @@ class Part:
 
 
 class ScriptedMachine:
-    """Everything on a machine that goes on without the daemon."""
+    """Simulated host state that survives a daemon restart."""
 
     def __init__(self, clock: Clock, play: Callable[[LaunchRequest], Play]) -> None:
         self.clock = clock
         self._play = play
         self.parts: dict[LogKey, Part] = {}
-        """What is known of each attempt until it is forgotten."""
         self.starts: list[LogKey] = []
-        """Every start that really happened, in order: the witness against double launches."""
+        """Every actual start, in order. Tests use it to detect duplicate launches."""
 
     def reboot(self) -> None:
-        """Stop everything at once, as a power cut does; what ran is lost."""
+        """Simulate a power failure: all running attempts are lost."""
         for part in self.parts.values():
             self._finish(part, "lost")
 
     def running(self) -> list[LogKey]:
-        """Return the attempts whose script has not ended."""
         return [key for key, part in self.parts.items() if not part.over.is_set()]
 
     def start(self, request: LaunchRequest) -> None:
-        """Begin to play; the same attempt is begun once."""
+        """Start the simulated script, at most once per attempt."""
         if request.key in self.parts:
             return
         play = self._play(request)
@@ -87,7 +86,7 @@ class ScriptedMachine:
             self._after(part, request.timeout_seconds, "timed_out")
 
     def end(self, part: Part, grace_seconds: float, outcome: Outcome) -> None:
-        """Send TERM, and KILL after the grace."""
+        """Simulate SIGTERM, then SIGKILL after the grace period."""
         if part.over.is_set() or part.outcome:
             return
         part.outcome = outcome
@@ -122,32 +121,31 @@ class ScriptedMachine:
 
 
 class ScriptedRunner:
-    """One life of the daemon's runner on a scripted machine."""
+    """The runner of one daemon process on a `ScriptedMachine`."""
 
     def __init__(self, machine: ScriptedMachine, logs: ScriptOutputs) -> None:
         self._machine = machine
         self._logs = logs
 
     async def start(self) -> Sequence[LogKey]:
-        """Return everything the machine still knows."""
+        """Return the attempts from before a restart."""
         return sorted(self._machine.parts)
 
     async def launch(self, request: LaunchRequest) -> None:
-        """Begin to play a script when its instant has come."""
         await self._machine.clock.sleep(request.not_before - self._machine.clock.monotonic())
         self._machine.start(request)
 
     async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
-        """Refuse: scripts that are played leave no files."""
+        """Raise NotFound, because simulated scripts have no artifacts."""
         names = ", ".join(run.job for run in before)
         raise NotFound(f"no node has the artifacts of {names} for run {key.run_id}")
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
-        """Refuse: scripts that are played read no files."""
+        """Raise NotFound, because simulated scripts have no input files."""
         raise NotFound(f"no node has the input files of run {run.id} for run {key.run_id}")
 
     async def wait(self, key: LogKey) -> ProcessEnd:
-        """Return when the script has been played to its end. Raises NotFound."""
+        """Wait for the simulated script to finish. Raises NotFound."""
         part = self._part(key)
         await part.over.wait()
         info = await self._hand_over(part)
@@ -169,16 +167,15 @@ class ScriptedRunner:
         )
 
     def is_alive(self, key: LogKey) -> bool:
-        """Whether the script is being played."""
         part = self._machine.parts.get(key)
         return part is not None and not part.over.is_set()
 
     async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
-        """End a script after what it takes it. Raises NotFound."""
+        """Kill the simulated script. Raises NotFound."""
         self._machine.end(self._part(key), grace_seconds, "killed")
 
     async def forget(self, *keys: LogKey) -> None:
-        """Forget scripts that have ended. Raises Conflict when one still plays."""
+        """Remove finished attempts. Raises Conflict if one is still running."""
         parts = self._machine.parts
         running = [key for key in keys if key in parts and not parts[key].over.is_set()]
         for key in set(keys) - set(running):
@@ -187,7 +184,7 @@ class ScriptedRunner:
             raise Conflict(f"these runs have not finished: {running}")
 
     async def stop(self) -> None:
-        """Let go; the machine goes on."""
+        """Do nothing: simulated scripts continue to run."""
 
     def _part(self, key: LogKey) -> Part:
         part = self._machine.parts.get(key)

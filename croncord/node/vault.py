@@ -1,8 +1,8 @@
-"""Seals secrets under a key made from the cluster secret: the port `Vault`.
+"""Secret encryption with a key derived from the cluster secret: the `Vault` port.
 
-AES-256-GCM with a random nonce in front; the name of the secret belongs to what is authenticated, so
-that a sealed value cannot be passed off as another's. The key is HKDF-SHA256 (RFC 5869) of the cluster
-secret, which all nodes have and which is neither in the log nor in snapshots.
+Values use AES-256-GCM with a random nonce as prefix. The secret's name is associated data, so one
+ciphertext cannot be substituted for another. The key is the HKDF-SHA256 (RFC 5869) of the cluster
+secret, which every node has and which is never in the Raft log or in snapshots.
 """
 
 import contextlib
@@ -29,19 +29,19 @@ class SecretVault:
     """Implements `croncord.protocol.ports.Vault`."""
 
     def __init__(self, cluster_secret: bytes, *, accepted: Sequence[bytes] = ()) -> None:
-        """Seal with the cluster secret; open also what was sealed with an accepted one."""
+        """Encrypt with `cluster_secret`. Decrypt with it or with any `accepted` secret."""
         keys = [_key(secret) for secret in (cluster_secret, *accepted)]
         self._ciphers = {_key_id(key): AESGCM(key) for key in keys}
         self._digest_keys = [hmac.digest(key, _DIGEST_PURPOSE, "sha256") for key in keys]
         self.key_id = _key_id(keys[0])
-        """Tells keys apart, and nothing of them."""
+        """Identifies the key without revealing it."""
 
     def opens(self, key_id: str) -> bool:
-        """Whether what was sealed with that key can be opened here."""
+        """Check whether this vault can decrypt values encrypted with that key."""
         return key_id in self._ciphers
 
     def seal(self, name: str, value: str) -> bytes:
-        """Return the value as it may be agreed on and stored."""
+        """Encrypt a value for replication and storage."""
         nonce = os.urandom(_NONCE_BYTES)
         data = value.encode(errors="surrogateescape")
         return nonce + self._ciphers[self.key_id].encrypt(nonce, data, name.encode())
@@ -51,7 +51,7 @@ class SecretVault:
         return [hmac.digest(key, data, "sha256") for key in self._digest_keys]
 
     def open(self, name: str, sealed: bytes) -> str:
-        """Return the value. Raises StoreError when it was sealed under another key or is damaged."""
+        """Decrypt a value. Raises StoreError if the key is wrong or the data is corrupted."""
         nonce, data = sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:]
         for cipher in self._ciphers.values():
             with contextlib.suppress(InvalidTag, ValueError):

@@ -1,8 +1,8 @@
-"""The files that a run left, as they are stored: an output of their own beside that of the run.
+"""Artifact storage: the artifacts of an attempt form a second log beside its main log.
 
-So they are copied, repaired, read from any node and deleted as output is. It holds their contents one
-after another, then a list of them as JSON. All frames but the last are full, so the place of each byte
-can be worked out.
+They are therefore replicated, repaired, read and deleted like logs. That log holds the concatenated
+file contents, followed by a JSON listing. All frames except the last are full, so the position of
+each byte can be computed.
 """
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
@@ -18,7 +18,7 @@ from croncord.protocol.log_frames import END, HEADER_BYTES, PAYLOAD_BYTES_MAX, S
 from croncord.protocol.ports import LogChunk, LogKey, ScriptOutputs
 
 PART_BYTES_MAX: Final = 255
-"""Of the name of a file or a directory, as most file systems have it."""
+"""The maximum length of a file or directory name on most file systems."""
 SYMBOLIC_LINK: Final = "symbolic links are not stored"
 SPECIAL_FILE: Final = "not a regular file"
 _WITHOUT_CONTENT: Final = frozenset(
@@ -34,13 +34,13 @@ _WITHOUT_CONTENT: Final = frozenset(
 
 
 class FullFrames:
-    """Makes frames of bytes that are all full but the last, so that each byte can be found again."""
+    """Encodes bytes as frames that are all full except the last, which allows seeking."""
 
     def __init__(self) -> None:
         self._pending = b""
 
     def add(self, data: bytes) -> bytes:
-        """Take bytes; returns the frames that are full."""
+        """Buffer the data and return the frames that are full."""
         self._pending += data
         frames = []
         while len(self._pending) >= PAYLOAD_BYTES_MAX:
@@ -49,7 +49,7 @@ class FullFrames:
         return b"".join(frames)
 
     def end(self) -> bytes:
-        """Return the last frames."""
+        """Return the remaining data frame, if any, and the end frame."""
         rest = encode_frame(STDOUT, self._pending, 0) if self._pending else b""
         return rest + encode_frame(END, b"", 0)
 
@@ -72,16 +72,16 @@ class LeftOutFile(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def had_content(self) -> bool:
-        """Whether data is missing without it, which is not so for a link or a socket."""
+        """Whether omitting it lost data. False for a link or a socket."""
         return self.reason not in _WITHOUT_CONTENT
 
 
 class Listing(msgspec.Struct, frozen=True, kw_only=True):
-    """What a run left."""
+    """The list of a run's artifacts."""
 
     files: tuple[KeptFile, ...] = ()
     left_out: tuple[LeftOutFile, ...] = ()
-    """The first of those that were not kept, starting with those that had content."""
+    """The first omitted artifacts, starting with those that had content."""
     modified_ns: dict[str, int] = {}
     """The files' modification times, by name."""
     empty_directories: tuple[str, ...] = ()
@@ -105,19 +105,19 @@ class Listing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoredFiles:
-    """The files of one attempt, read from this node or another that holds them."""
+    """The artifacts of one attempt, read from any node that stores them."""
 
     def __init__(
         self, logs: ScriptOutputs, attempt: LogKey, files: RunFiles, holders: Sequence[str]
     ) -> None:
-        """`files` is what the run's row says of them."""
+        """`files` is the artifact summary from the run record."""
         self._logs = logs
         self._key = attempt.files
         self._files = files
         self._holders = holders
 
     async def listing(self) -> Listing:
-        """Return what there is. Raises NotFound, Unreachable, StoreError."""
+        """Return the artifact list. Raises NotFound, Unreachable, StoreError."""
         if not (self._files.count or self._files.left_out):
             return Listing()
         if self._files.stored == LogInfo():  # storing them failed
@@ -143,19 +143,18 @@ class StoredFiles:
         raise StoreError(f"the file {file.name!r} of run {self._key.run_id} is truncated")
 
     async def _read(self, position: int) -> AsyncGenerator[bytes, None]:
-        """Yield the stored bytes from a position on."""
         frames, before = divmod(position, PAYLOAD_BYTES_MAX)
         offset = frames * (HEADER_BYTES + PAYLOAD_BYTES_MAX)
         chunks = self._logs.read(self._key, holders=self._holders, offset=offset)
         async with aclosing(cast("AsyncGenerator[LogChunk, None]", chunks)):
             async for chunk in chunks:
-                if chunk.stream != "stdout":  # a remark that something is missing here
+                if chunk.stream != "stdout":  # a gap marker
                     raise StoreError(chunk.data.decode(errors="replace").strip("[]\n"))
                 yield chunk.data[before:]
                 before = max(0, before - len(chunk.data))
 
     async def save(self, directory: Path, listing: Listing, paths: Mapping[str, str]) -> None:
-        """Write the files that `paths` names below a directory; overwrite none. Also raises OSError."""
+        """Write the files in `paths` below a directory without overwriting. Also raises OSError."""
         for name in listing.empty_directories:
             place_below(directory, name).mkdir(parents=True, exist_ok=True)
         for file, at in listing.places():
@@ -178,16 +177,16 @@ def make_executable(file: Path) -> None:
 
 
 def name_of_directory(run: Run) -> str:
-    """Return how the directory with a run's files is called: as its job, or by the job's id.
+    """Return the directory name for a run's artifacts: the job name, or else the job ID.
 
-    Some names of jobs cannot be names of directories: they are too long, or lead elsewhere.
+    The ID is used if the name is too long, `.` or `..`.
     """
     is_plain = run.job not in {".", ".."} and len(run.job.encode()) <= PART_BYTES_MAX
     return run.job if is_plain else run.job_id
 
 
 def place_below(directory: Path, name: str) -> Path:
-    """Return where a file of that name belongs. Raises Malformed for a name that leads elsewhere."""
+    """Return the path of `name` below a directory. Raises Malformed if it would escape."""
     parts = PurePosixPath(name).parts
     if not parts or name.startswith("/") or ".." in parts or "\0" in name:
         raise Malformed(

@@ -1,4 +1,4 @@
-"""What a new machine and the cluster tell each other when it joins, and the port that seals it."""
+"""Messages of the join protocol, and the interface that authenticates and encrypts them."""
 
 import hashlib
 from base64 import urlsafe_b64encode
@@ -12,7 +12,7 @@ from croncord.protocol.worker import OwnKey
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What a new machine says about itself."""
+    """A new node's description of itself."""
 
     name: Name
     http: str
@@ -20,28 +20,28 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     role: NodeRole = "auto"
     version: str = ""
     level: int = 1
-    """The newest level that its release knows."""
+    """The highest feature level that its release supports."""
     has_certificate: bool = False
     tls_auto: bool = False
     """Whether it needs the key of the CA, if it becomes a member."""
     accepts_worker_role: bool = False
-    """Whether a token for workers makes it a worker instead of being refused."""
+    """Whether it joins as a worker, instead of being rejected, if the token is for workers."""
 
 
 class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """What a new machine gets to know. Newer versions may add to it."""
+    """The cluster's response to a join request. Newer releases may add fields."""
 
     cluster_id: str
     role: NodeRole
     members: dict[str, str]
     """Raft addresses of the nodes, by name."""
     urls: tuple[str, ...]
-    """Their web addresses."""
+    """HTTP URLs of the nodes."""
     secret: bytes = b""
     """The cluster secret; empty for a worker that gets a key."""
     worker_key: OwnKey | None = None
     certificate_authority: str = ""
-    """PEM of the authority that signs the nodes' certificates, where there is one."""
+    """The certificate, in PEM, of the CA that signs node certificates, if there is one."""
     ca_with_key: str = ""
     """Key and certificate of the CA in PEM, for a member with `tls_auto`."""
     is_ephemeral: bool = False
@@ -55,7 +55,7 @@ def ca_fingerprint(pem: str) -> str:
 
 
 class NewInvitation(msgspec.Struct, frozen=True, kw_only=True):
-    """A join token as it is shown once, and what is kept of it."""
+    """A new join token, which is shown once, with the ID and key that the cluster stores."""
 
     id: str
     token: str
@@ -63,29 +63,29 @@ class NewInvitation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OpenedRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A request to join that proved itself."""
+    """An authenticated join request."""
 
     request: JoinRequest
     token_id: str
-    """Empty when it was made with the cluster secret."""
+    """Empty if the request was authenticated with the cluster secret."""
     at_ms: int
-    """The machine's clock when it asked."""
+    """The time of the request on the sender's clock."""
     sha256: str
     key: bytes
     public: bytes
 
 
 class Invitations(Protocol):
-    """Makes join tokens, reads requests made with them, seals the answers."""
+    """Creates join tokens, authenticates join requests and encrypts the responses."""
 
     def make(self) -> NewInvitation:
-        """Draw a new token."""
+        """Generate a join token."""
 
     def open(self, body: bytes, key_of: Callable[[str], str | None]) -> OpenedRequest:
-        """Read a request; `key_of` gives the key that is kept of a token.
+        """Authenticate and decode a request. `key_of` returns the stored key of a token.
 
-        Raises Malformed, and Unauthenticated when it was not made with that token or secret.
+        Raises Malformed, or Unauthenticated if the sender lacks the token or cluster secret.
         """
 
     def seal(self, opened: OpenedRequest, answer: JoinAnswer) -> bytes:
-        """Return the answer, readable by who asked only, with a worker key or the cluster secret."""
+        """Encrypt the response, with a worker key or the cluster secret, for the sender only."""

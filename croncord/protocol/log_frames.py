@@ -1,15 +1,15 @@
-"""Frames: how the output of a run is written down, by its shim and in the store.
+"""The frame format of run logs, used by the shim and the log store.
 
-    u8   stream   1 stdout, 2 stderr, 3 system (a gap when flag bit 0 is set), 9 end
-    u8   flags
-    u16  length   of the payload, big endian
-    u32  milliseconds since the run started, big endian
-    payload, at most 65,535 bytes
+- u8 stream: 1 stdout, 2 stderr, 3 system (a gap if flag bit 0 is set), 9 end
+- u8 flags
+- u16 payload length, big endian
+- u32 milliseconds since the run started, big endian
+- payload, at most 65,535 bytes
 
-One frame is one read from the process. Offsets into an output are offsets into this stream of
-frames; a valid offset is where a frame begins. The payload of an end frame belongs to who wrote it.
+One frame holds one read from the process. Log offsets count framed bytes, and a valid offset is the
+start of a frame. The writer defines the payload of the end frame.
 
-This module is imported by the process that shims are forked from: it stays small.
+Keep this module small: the process that forks the shims imports it.
 """
 
 import struct
@@ -21,11 +21,11 @@ SYSTEM: Final = 3
 END: Final = 9
 
 GAP: Final = 1
-"""Flag of a system frame: the payload is the decimal number of bytes left out at this point."""
+"""Flag of a system frame whose payload is the decimal number of bytes omitted at this point."""
 
 PAYLOAD_BYTES_MAX: Final = 0xFFFF
 MILLISECONDS_MAX: Final = 0xFFFFFFFF
-"""49.7 days; later frames all carry this time."""
+"""49.7 days. Later timestamps are clamped to this value."""
 
 _DIGITS_MAX = 20
 _HEADER = struct.Struct(">BBHI")
@@ -33,7 +33,7 @@ HEADER_BYTES: Final = _HEADER.size
 
 
 class Frame(NamedTuple):
-    """One frame, decoded."""
+    """A decoded frame."""
 
     stream: int
     flags: int
@@ -42,7 +42,7 @@ class Frame(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Bytes it takes in the stream of frames."""
+        """The encoded size, including the header."""
         return HEADER_BYTES + len(self.payload)
 
     @property
@@ -52,7 +52,7 @@ class Frame(NamedTuple):
 
 
 def encode_frame(stream: int, payload: bytes, milliseconds: int, flags: int = 0) -> bytes:
-    """Return one frame. Raises ValueError when the payload is too long for one."""
+    """Encode a frame. Raises ValueError if the payload is too long."""
     if len(payload) > PAYLOAD_BYTES_MAX:
         raise ValueError(
             f"a frame payload can be at most {PAYLOAD_BYTES_MAX} bytes, got {len(payload)}"
@@ -62,14 +62,14 @@ def encode_frame(stream: int, payload: bytes, milliseconds: int, flags: int = 0)
 
 
 def encode_gap(dropped_bytes: int, milliseconds: int) -> bytes:
-    """Return the frame that says how many bytes of output are left out here."""
+    """Encode a frame that records how many log bytes are omitted here."""
     return encode_frame(SYSTEM, str(dropped_bytes).encode(), milliseconds, GAP)
 
 
 def decode_frames(data: bytes) -> tuple[list[Frame], int]:
-    """Return the whole frames at the start of `data`, and how many bytes they take.
+    """Return the complete frames at the start of `data`, and their total size.
 
-    What is left over is the beginning of a frame: put it in front of the bytes that come next.
+    The remainder is a partial frame, which the caller must prepend to the next bytes.
     """
     frames: list[Frame] = []
     consumed = 0
@@ -86,7 +86,7 @@ def decode_frames(data: bytes) -> tuple[list[Frame], int]:
 
 
 def gap_bytes(frame: Frame) -> int:
-    """Return how many bytes a gap frame says are left out; 0 for any other frame."""
+    """Return the number of omitted bytes of a gap frame; 0 for any other frame."""
     if frame.stream != SYSTEM or not frame.flags & GAP:
         return 0
     digits = frame.payload
@@ -94,7 +94,7 @@ def gap_bytes(frame: Frame) -> int:
 
 
 def shown(frame: Frame) -> bytes:
-    """Return what a reader sees of a frame: nothing of an end frame, a remark for a gap."""
+    """Return the bytes to display: none for an end frame, and a marker for a gap."""
     if frame.stream == END:
         return b""
     missing = gap_bytes(frame)

@@ -1,27 +1,27 @@
-"""What nodes tell each other of the cluster while one of them hears no leader."""
+"""Status messages that nodes exchange while one of them cannot reach a leader."""
 
 import msgspec
 
 
 class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node says of itself when another one asks. Newer releases may add to it."""
+    """A node's status as reported to another node. Newer releases may add fields."""
 
     name: str = ""
     cluster_id: str = ""
     raft: str = ""
-    """Where it is reached for consensus."""
+    """Its Raft address."""
     leader: str | None = None
-    """Whom it hears; None also from a release that does not tell the name."""
+    """The leader that it follows. Always None from a release that does not report the name."""
     leader_raft: str = ""
-    """Where that one is reached for consensus: it may have moved too."""
+    """The leader's Raft address, which may also have changed."""
     has_leader: bool = False
-    """Whether somebody leads with a majority, as far as it knows."""
+    """Whether it knows of a leader with a quorum."""
 
 
 class PeerAnswer(msgspec.Struct, frozen=True):
-    """How another node answered, or why it did not."""
+    """The result of querying another node's status."""
 
     status: PeerStatus | None
-    """None when it does not answer at all."""
+    """None if the node did not respond."""
     problem: str = ""
-    """What is wrong between it and this node, as a predicate; empty when it answers as it should."""
+    """The problem, phrased as a predicate to follow the node's name; empty if there is none."""

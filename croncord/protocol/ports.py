@@ -1,8 +1,7 @@
-"""The sockets in the wall: what one part needs from another, without knowing which part it is.
+"""Interfaces (ports) through which components use each other.
 
-The port of the agreed state is in `croncord.state.port`, that of who signs people in for us in
-`croncord.domain.auth.identity_provider`. Everything is called on the event loop's
-thread.
+The interface of the replicated state is in `croncord.state.port`, and that of single sign-on in
+`croncord.domain.auth.identity_provider`. All methods are called on the event loop's thread.
 """
 
 from collections import Counter
@@ -21,25 +20,25 @@ from croncord.domain.runs.record import FILES_FROM, NO_FILES, LogInfo, Messages,
 from croncord.domain.runs.summary import RunSummary
 from croncord.protocol.vitals import NodeReport, Vitals
 
-# --- output ---------------------------------------------------------------------------------------
+# Logs and history
 
 
 class LogKey(msgspec.Struct, frozen=True, order=True):
-    """Names one output: an attempt of a run."""
+    """Identifies the log of one attempt of a run."""
 
     run_id: str
     attempt: int
 
     @property
     def files(self) -> "LogKey":
-        """Names what holds the files that this attempt left: an output too, see `croncord.protocol.artifacts`."""
+        """The key of this attempt's artifacts, which are stored like a log."""
         return LogKey(self.run_id, self.attempt + FILES_FROM)
 
 
 class LogChunk(msgspec.Struct, frozen=True):
-    """A piece of output as read: bytes of one stream, in order.
+    """Consecutive bytes of one stream of a log.
 
-    `offset` and `next_offset` are positions in the framed log; resume reading at `next_offset`.
+    `offset` and `next_offset` are positions in the framed log. Resume reading at `next_offset`.
     """
 
     stream: Literal["stdout", "stderr", "system"]
@@ -47,19 +46,19 @@ class LogChunk(msgspec.Struct, frozen=True):
     offset: int
     next_offset: int
     milliseconds: int
-    """Since the run started, when the shim read it."""
+    """The time at which the shim read the bytes, relative to the start of the run."""
 
 
 class LogStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """What one node holds of one output."""
+    """The status of one node's copy of a log."""
 
     size: int
-    """Framed bytes held."""
+    """In framed bytes."""
     complete: bool
-    """Sealed: nothing will be added here. Whether the end frame is held is `info.complete`."""
+    """Whether this copy is closed. `info.complete` says whether it has the end frame."""
     info: LogInfo
     durable_bytes: int = 0
-    """Output, without frames, that a crash of the node cannot take away."""
+    """Payload bytes that would survive a crash of the node."""
 
 
 class Absence(StrEnum):
@@ -74,58 +73,58 @@ class Absence(StrEnum):
 
 
 class SearchOrder(msgspec.Struct, frozen=True):
-    """What one node is to look for, in which outputs, in this order."""
+    """A request to one node to search the given logs in order."""
 
     keys: tuple[LogKey, ...]
     pattern: str
-    """A line matches when it holds this, or, with `regex`, when this matches in it."""
+    """A substring to find in each line, or a regular expression if `regex` is set."""
     regex: bool
     stream: Literal["", "stdout", "stderr"]
     limit: int
     after: int = -1
-    """Lines of the first output up to this offset are passed over."""
+    """Skip the lines of the first log up to this offset."""
 
 
 class SearchHit(msgspec.Struct, frozen=True):
-    """A line that matches."""
+    """A matching log line."""
 
     key: LogKey
     offset: int
-    """Bytes of output before the line, in the stream that was searched."""
+    """Payload bytes before the line, in the searched stream."""
     line: int
-    """Counted from 1."""
+    """1-based."""
     text: str
-    """Its beginning."""
+    """The start of the line."""
     before: tuple[str, ...] = ()
-    """The beginnings of up to two lines before it, and below of those after it."""
+    """The starts of up to two preceding lines. `after` holds the same for following lines."""
     after: tuple[str, ...] = ()
 
 
 class SearchAnswer(msgspec.Struct, frozen=True):
-    """How far a node came."""
+    """One node's search results, which may be partial."""
 
     hits: tuple[SearchHit, ...]
     absent: tuple[LogKey, ...]
-    """Outputs among those looked at that are not here, or not sound."""
+    """Searched logs that are missing or corrupt on this node."""
     searched: int
-    """So many outputs, from the first, were looked at: the others are to be asked for again."""
+    """How many logs were searched, from the first. The rest need another request."""
     problem: str = ""
 
 
 class ScriptOutputs(Protocol):
-    """What a machine that runs scripts needs of the store of outputs."""
+    """The part of the log store that a node needs to execute scripts."""
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
-        """Begin or continue an output written on this node; returns the framed bytes held."""
+        """Start or resume writing a log on this node. Return its size in framed bytes."""
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
-        """Add framed bytes at that offset; what is already held is dropped. Returns the new end.
+        """Write frames at `offset`, skipping bytes already stored, and return the new size.
 
-        Returns once the bytes are readable; they are durable within the commit window.
+        The bytes are readable on return, and durable within the commit window.
         """
 
     async def close(self, key: LogKey) -> LogInfo:
-        """Seal: all bytes durable, digest computed. Calling it again gives the same answer."""
+        """Finalize the log: sync all bytes and compute the digest. Idempotent."""
 
     def read(
         self,
@@ -136,47 +135,48 @@ class ScriptOutputs(Protocol):
         stream: Literal["stdout", "stderr"] | None = None,
         follow: bool = False,
     ) -> AsyncIterator[LogChunk]:
-        """Yield chunks from `offset` on; with `follow` until the output is complete.
+        """Yield chunks from `offset` on; with `follow`, until the log is complete.
 
-        Reads this node's copy, or the first of `holders` that answers, going on with the next one
-        at the same offset. Raises NotFound when nobody has it and StoreError when a copy is damaged.
+        Reads the local copy or the first of `holders` that responds, and fails over to the next
+        holder at the same offset. Raises NotFound if no node has the log, and StoreError if a copy
+        is corrupt.
         """
 
     async def delete(self, keys: Sequence[LogKey]) -> None:
-        """Forget these outputs on this node."""
+        """Delete this node's copies of the logs."""
 
 
 class OutputBehind(Exception):
-    """Another node takes this output now, and lacks some of it: hand it over again from `open` on."""
+    """Another node now receives this log and lacks part of it. Resend it, starting with `open`."""
 
 
 class RunLogs(ScriptOutputs, Protocol):
-    """Output of runs: written here, copied from peers, read from anywhere."""
+    """The log store: local writes, replication from peers and reads from any node."""
 
     def rest(self, key: LogKey) -> None:
-        """Who writes it is not connected at present; its readers go elsewhere."""
+        """Mark the log's writer as disconnected, so that readers use another node."""
 
     def status(self, key: LogKey) -> LogStatus | None:
-        """Return what this node holds, None when nothing."""
+        """Return the status of the local copy; None if there is none."""
 
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Return what this node holds of many outputs."""
+        """Return `status` for each key."""
 
     async def check(self, key: LogKey) -> LogStatus | None:
-        """Read all of this node's copy through and return what is held, None when not sound."""
+        """Verify the whole local copy and return its status; None if it is not intact."""
 
     async def fence(self, key: LogKey) -> LogStatus:
-        """Take nothing more from the node that writes it; returns what is held, with its digest.
+        """Reject further data from the log's writer, and return the status with the digest.
 
-        The fence is durable by then. Raises Conflict when a process of this node writes it,
-        StoreError when what is held is damaged.
+        The fence is durable on return. Raises Conflict if a local process writes the log, and
+        StoreError if the copy is corrupt.
         """
 
     async def prefix_sha256(self, key: LogKey, size: int) -> str:
-        """Return the digest of the first framed bytes of this node's copy, empty if it is shorter."""
+        """Return the digest of the local copy's first `size` framed bytes; empty if shorter."""
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return small sealed outputs, framed; None for what is long, not sealed or not held."""
+        """Return the frames of small, closed logs; None for a large, open or missing log."""
 
     async def absence(self, key: LogKey, closed: LogInfo, holders: Sequence[str]) -> Absence | None:
         """Return why no holder provides a log that this node lacks; None if one of them does."""
@@ -185,24 +185,24 @@ class RunLogs(ScriptOutputs, Protocol):
         """Whether this node does not store the log because disk space or retention did not allow it."""
 
     def damaged(self, key: LogKey) -> bool:
-        """Whether this node holds the output and found it damaged; `status` is None then."""
+        """Whether the local copy was found to be corrupt. If so, `status` returns None."""
 
     def frames(self, key: LogKey, *, offset: int = 0, follow: bool = False) -> AsyncIterator[bytes]:
-        """Yield framed bytes of this node's copy only, for other nodes to read.
+        """Yield framed bytes of the local copy only, for other nodes.
 
-        With `follow` until it is sealed. Raises NotFound when nothing is held here, Unreachable
-        when it is to be followed and nobody feeds it here.
+        With `follow`, continue until the log is closed. Raises NotFound without a local copy, and
+        Unreachable if `follow` is set and no writer feeds this copy.
         """
 
     async def tail_offset(self, key: LogKey, lines: int, *, holders: Sequence[str] = ()) -> int:
-        """Return the framed offset from which about that many last lines follow."""
+        """Return the framed offset at which approximately the last `lines` lines start."""
 
     async def search(self, order: SearchOrder) -> SearchAnswer:
         """Search this node's copies, for about two seconds."""
 
 
 class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Which ledger rows; empty fields match everything."""
+    """A filter for run records. Empty fields match everything."""
 
     job_id: str = ""
     state: str = ""
@@ -210,28 +210,28 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
     node: str = ""
     trigger: str = ""
     flow: str = ""
-    """Rows that follow from this run; it is none of them."""
+    """Match the downstream runs of this run, excluding the run itself."""
     since: datetime | None = None
     until: datetime | None = None
     job_ids: frozenset[str] | None = None
-    """Rows of any of these jobs; None for all."""
+    """Match any of these jobs; None for all jobs."""
     skipped: bool = True
-    """False: without ticks that were skipped."""
+    """False excludes skipped runs."""
     paused: bool = True
-    """False: without those skipped because their job was paused, if no reason is asked for."""
+    """False excludes runs skipped because the job was paused, unless `reason` is set."""
 
 
 class Ledger(Protocol):
-    """Every final row of the launch ledger, on this node's disk."""
+    """The run history on this node's disk: the records of all finished runs."""
 
     def put(self, rows: Sequence[Run]) -> None:
-        """Write rows; a row of the same id is replaced. Durable within the commit window."""
+        """Insert or replace run records by ID. They are durable within the commit window."""
 
     def get(self, run_id: str) -> Run | None:
-        """Return a row."""
+        """Return a run record."""
 
     def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
-        """Return at most `limit` rows, newest nominal time first, with ids below `before`."""
+        """Return up to `limit` records with IDs below `before`, newest scheduled time first."""
 
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return what `page` returns, without blocking the event loop for long."""
@@ -239,100 +239,100 @@ class Ledger(Protocol):
     async def count_states(
         self, edges: Sequence[datetime], job_ids: frozenset[str] | None
     ) -> list[Counter[str]]:
-        """Count these jobs' records by state, for each interval of nominal times between two edges."""
+        """Count these jobs' records by state, per interval of scheduled time between `edges`."""
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
-        """Return the first page of a job's rows in short; cheap when it is asked for again."""
+        """Return summaries of a job's newest runs. Repeated calls are cheap."""
 
     async def days(self) -> dict[str, tuple[int, int]]:
-        """Return the number of rows of each UTC day, `YYYYMMDD`, and their checksum."""
+        """Return the record count and checksum of each UTC day (`YYYYMMDD`)."""
 
     async def flush(self) -> None:
-        """Return when everything put so far is on disk."""
+        """Wait until all written records are on disk."""
 
 
 class AuditTrail(Protocol):
-    """Who changed what, on this node's disk."""
+    """The audit log on this node's disk."""
 
     def put(self, entries: Sequence[AuditEntry]) -> None:
-        """Write entries; one that is there already stays as it is."""
+        """Write entries. Existing entries are not overwritten."""
 
     def page(
         self, where: AuditFilter, *, limit: int, before: str = ""
     ) -> tuple[list[AuditEntry], str]:
-        """Return at most `limit` entries, newest first, and the cursor to go on with.
+        """Return up to `limit` entries, newest first, and the cursor of the next page.
 
-        The cursor is empty at the end. A page may be short although there are more. Raises Invalid
-        for a cursor that is not one.
+        The cursor is empty at the end. A page can be short even if more entries follow. Raises
+        Invalid for an invalid cursor.
         """
 
     async def flush(self) -> None:
-        """Return when everything put so far is on disk."""
+        """Wait until all written records are on disk."""
 
     def scan(self) -> AsyncIterator[AuditEntry | str]:
-        """Yield all that is on disk, oldest first: an entry, or what is wrong with a record."""
+        """Yield all stored entries, oldest first, with an error message for each bad record."""
 
 
 class AuditPages(Protocol):
-    """The audit trail as other nodes read it, to fill what they lack."""
+    """Read access to the audit log for other nodes that fill gaps in their copies."""
 
     async def days(self) -> dict[str, tuple[int, int]]:
-        """Return the number of entries of each UTC day, `YYYYMMDD`, and their checksum."""
+        """Return the entry count and checksum of each UTC day (`YYYYMMDD`)."""
 
     async def entries_of(self, day: str, after: str) -> tuple[list[AuditEntry], str]:
-        """Return some hundred entries of a day, oldest first, and the cursor to go on with."""
+        """Return a few hundred entries of a day, oldest first, and the next cursor."""
 
 
 class LedgerPages(Protocol):
-    """The ledger as other nodes read it, to fill what they lack."""
+    """Read access to the run history for other nodes that fill gaps in their copies."""
 
     def get(self, run_id: str) -> Run | None:
         """Return a run record."""
 
     async def days(self) -> dict[str, tuple[int, int]]:
-        """Return the number of rows of each UTC day, `YYYYMMDD`, and their checksum."""
+        """Return the record count and checksum of each UTC day (`YYYYMMDD`)."""
 
     async def parts(self, day: str) -> dict[str, tuple[int, int]]:
         """Return the same for the parts of one day, by ID prefix. Raises Invalid."""
 
     async def rows_from(self, first: str, last: str) -> list[Run]:
-        """Return some hundred rows from the id `first` to below `last`, oldest first."""
+        """Return a few hundred records with `first` <= ID < `last`, oldest first."""
 
 
-# --- secrets --------------------------------------------------------------------------------------
+# Secrets
 
 
 class Vault(Protocol):
-    """Seals values so that they may be agreed on and stored."""
+    """Encrypts values so that they can be replicated and stored."""
 
     @property
     def key_id(self) -> str:
-        """Tells keys apart, and nothing of them."""
+        """An identifier of the current key that reveals nothing about the key."""
 
     def seal(self, name: str, value: str) -> bytes:
-        """Return the value sealed, for that name only."""
+        """Encrypt a value and bind it to its name."""
 
     def opens(self, key_id: str) -> bool:
-        """Whether what was sealed with that key can be opened."""
+        """Whether values encrypted with that key can be decrypted."""
 
     def open(self, name: str, sealed: bytes) -> str:
-        """Return the value. Raises StoreError when it was sealed under another key."""
+        """Decrypt a value. Raises StoreError if it was encrypted with an unknown key."""
 
     def digests(self, data: bytes) -> Sequence[bytes]:
         """Return a keyed digest of the data for each accepted key, the current key's first."""
 
 
-# --- processes ------------------------------------------------------------------------------------
+# Processes
 
 
 class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What the runner needs to start one attempt."""
+    """The launch spec of one attempt."""
 
     key: LogKey
     script: bytes
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}
-    """More variables, whose values are masked in the output."""
+    """Additional environment variables, whose values are masked in the log."""
     masked: tuple[str, ...] = ()
     """More values to mask: the secrets in upstream outputs."""
     private_environment: Mapping[str, str] = {}
@@ -343,7 +343,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     kill_grace_seconds: int
     log_bytes: int
     on_limit: Literal["truncate", "kill"] = "truncate"
-    """What becomes of a script that prints more than `log_bytes`."""
+    """The action to take when the log exceeds `log_bytes`."""
     memory_bytes: int | None = None
     processes: int | None = None
     open_files: int | None = None
@@ -351,18 +351,18 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     nice: int = 0
     ionice: str = "none"
     cpu_percent: int | None = None
-    """Of one processor; the whole tree together."""
+    """Percent of one CPU, for the whole process tree."""
     files_bytes: int | None = None
-    """So much of what it leaves in `$CRONCORD_FILES` is kept; None: it has no such directory."""
+    """Size limit for artifacts in `$CRONCORD_FILES`; None for no such directory."""
     needs_own_user: bool = False
     """Whether the start is refused if `user` is root or the daemon's user."""
     upstream_files: Path | None = None
     given_files: Path | None = None
-    """What `Runner.fetch_files` and `fetch_given` gave; it becomes the run's own."""
+    """The results of `Runner.fetch_files` and `fetch_given`. The run takes ownership of them."""
     upstream_runs: bytes = b""
     """The content of the file `$CRONCORD_UPSTREAM_RUNS`; empty for no file."""
     not_before: float = 0.0
-    """When the script starts, on the machine's monotonic clock; all else is made ready before."""
+    """The script's start time on the host's monotonic clock. Preparation happens earlier."""
 
     @property
     def has_secrets(self) -> bool:
@@ -384,7 +384,7 @@ Outcome = Literal[
 
 
 class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
-    """How a process ended, as its shim saw it."""
+    """The result of a process, as reported by its shim."""
 
     key: LogKey
     outcome: Outcome
@@ -401,9 +401,9 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     """Plain text that must be encrypted before it leaves the node: `croncord.node.agent.encrypted_outputs`."""
     detail: str = ""
     log: LogInfo = LogInfo()
-    """Its output as it was sealed; empty when the store refused it."""
+    """The finalized log; empty if the store rejected it."""
     excerpt: str = ""
-    """The last lines of it."""
+    """The last lines of the log."""
     files: RunFiles = NO_FILES
 
 
@@ -414,95 +414,92 @@ class UpstreamFiles(msgspec.Struct, frozen=True, kw_only=True):
     paths: Mapping[str, Mapping[str, str]]
     """By run ID: the path of each artifact below `directory`, by its name."""
     omitted: Mapping[str, str] = {}
-    """By run ID: which files that run left without storing them."""
+    """By run ID: which of that run's artifacts were not stored."""
 
 
 class Runner(Protocol):
-    """Starts scripts, each under a shim of its own that outlives this program."""
+    """Starts each script under its own shim, which outlives the daemon."""
 
     async def start(self) -> Sequence[LogKey]:
-        """Get ready; returns the attempts of an earlier life that are to be adopted."""
+        """Start the runner and return the attempts to adopt from a previous daemon process."""
 
     async def launch(self, request: LaunchRequest) -> None:
-        """Start it. A start that fails is told by `wait`, not raised. Same key twice: one start."""
+        """Start an attempt, at most once per key. Failures are reported by `wait`, not raised."""
 
     async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
         """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
-        """Do so with the files that its run was started with, each in a directory of its parameter."""
+        """Download the run's input files into one directory per parameter."""
 
     async def wait(self, key: LogKey) -> ProcessEnd:
-        """Return when the process has ended and its output has been handed over and sealed."""
+        """Wait until the process has exited and its log is stored and finalized."""
 
     def is_alive(self, key: LogKey) -> bool:
-        """Whether what watches over the script lives, so that it runs."""
+        """Whether the script's supervising process is alive."""
 
     async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
-        """TERM to the whole tree, KILL after the grace; returns when TERM was sent."""
+        """Send SIGTERM to the process tree and return. SIGKILL follows after the grace period."""
 
     async def forget(self, *keys: LogKey) -> None:
-        """Drop what was kept of ended attempts, once their results are agreed.
+        """Delete the local data of finished attempts whose results are committed.
 
-        Raises Conflict when one has not ended; the others are dropped all the same.
+        Raises Conflict if an attempt has not finished, but still deletes the others.
         """
 
     async def stop(self) -> None:
-        """Let go of everything; running processes go on."""
+        """Release all resources. Running processes continue."""
 
 
-# --- machines -------------------------------------------------------------------------------------
+# Other nodes
 
 
 class Peers(Protocol):
     """Calls to other nodes over HTTP, authenticated with the cluster secret."""
 
     async def send_vitals(self, leader_http: str, vitals: Vitals) -> tuple[NodeReport, ...]:
-        """Report to the leader; the answer is the leader's table of everybody."""
+        """Send this node's vitals to the leader and return its reports on all nodes."""
 
     async def hand_over(self, leader_http: str) -> None:
-        """Ask the leader to give leadership away; returns when it no longer leads."""
+        """Ask the leader to transfer leadership, and wait until it has stepped down."""
 
     def log_stream(
         self, node_http: str, key: LogKey, *, offset: int, follow: bool
     ) -> AsyncIterator[bytes]:
         """Yield framed bytes of another node's copy from `offset` on.
 
-        Raises NotFound when the node has nothing, Unreachable when it does not answer.
+        Raises NotFound if the node has no copy, and Unreachable if it does not respond.
         """
 
     async def log_status(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Ask what another node holds."""
+        """Call `RunLogs.status` on another node."""
 
     async def log_check(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Ask what another node holds, after it has read all of it through."""
+        """Call `RunLogs.check` on another node."""
 
     async def log_fence(self, node_http: str, key: LogKey) -> LogStatus:
-        """Have another node fence an output, as `RunLogs.fence`. Raises Conflict, Unreachable."""
+        """Call `RunLogs.fence` on another node. Raises Conflict, Unreachable."""
 
     async def log_prefix_sha256(self, node_http: str, key: LogKey, size: int) -> str:
-        """Ask for the digest of the first framed bytes, as `RunLogs.prefix_sha256`."""
+        """Call `RunLogs.prefix_sha256` on another node."""
 
     async def logs_held(self, node_http: str, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Ask what another node holds of many outputs. Raises Unreachable."""
+        """Call `RunLogs.statuses` on another node. Raises Unreachable."""
 
     async def logs_deleted(self, node_http: str, keys: Sequence[LogKey]) -> list[bool]:
         """Ask which logs another node deleted. Raises NotFound from an older release, Unreachable."""
 
     async def logs_whole(self, node_http: str, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Ask for many small outputs, as `RunLogs.whole`. Raises NotFound, Unreachable."""
+        """Call `RunLogs.whole` on another node. Raises NotFound, Unreachable."""
 
     async def freeze(self, node_http: str, order: FreezeOrder) -> None:
-        """Have another node stand still. Raises Conflict, Unreachable."""
+        """Freeze another node. Raises Conflict, Unreachable."""
 
     async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
         """Have another member verify its audit log. Raises NoLeader, Unreachable."""
 
     async def log_search(self, node_http: str, order: SearchOrder) -> SearchAnswer:
-        """Have another node search its copies. Raises Unreachable."""
+        """Call `RunLogs.search` on another node. Raises Unreachable."""
 
     async def log_tail_offset(self, node_http: str, key: LogKey, lines: int) -> int:
-        """Ask another node from where that many last lines follow, as `RunLogs.tail_offset`.
-
-        Raises NotFound when the node has nothing, Unreachable when it does not answer.
-        """
+        """Call `RunLogs.tail_offset` on another node. Raises NotFound, Unreachable."""

@@ -1,4 +1,4 @@
-"""How machines are doing, as they tell the leader about once a second. Never replicated."""
+"""Node vitals: heartbeats with resource usage and health, which are never replicated."""
 
 from datetime import datetime
 
@@ -8,11 +8,11 @@ from croncord.domain.health import HealthCheck
 
 
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
-    """How a node is doing, told to the leader about once a second and never replicated."""
+    """The heartbeat that a node sends to the leader about once a second."""
 
     name: str
     at: datetime
-    """The node's own clock when it measured."""
+    """The time of measurement on the node's own clock."""
     cpu_percent: float
     load_1m: float
     memory_bytes: int
@@ -24,33 +24,34 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     uptime_seconds: float
     version: str
     pressure: str = ""
-    """What the machine is too short of to take new runs; empty when it takes them."""
+    """The resource shortage that prevents new runs; empty if there is none."""
     holds_cpu: bool = False
-    """Whether it can hold runs to `limits.cpu_percent`."""
+    """Whether the node can enforce `limits.cpu_percent`."""
     progress: dict[str, float] = {}
-    """What running scripts told as `::progress`, in percent by run id; not of very many."""
+    """The `::progress` percentage by run ID, for a limited number of runs."""
     script_seconds: dict[str, float] = {}
-    """For how long each running script has run, by run id. Only the leader keeps it."""
+    """The elapsed time of each running script, by run ID. Only the leader keeps it."""
     groups_lack: str = ""
-    """Why its runs have no control group or one without all limits; empty when they have it all."""
+    """Why its runs have no cgroup, or one that lacks some limits; empty if all limits work."""
     daemon_user: str = ""
     """The Unix user that the daemon runs as; empty for an older release."""
     certificate_expires_at: datetime | None = None
-    """When its TLS certificate ends; None without one."""
+    """None without a TLS certificate."""
     checks: tuple[HealthCheck, ...] = ()
-    """What it finds wrong with itself."""
+    """Problems that the node detected in itself."""
     counts: bool = True
-    """False of a voter that neither votes nor counts now: its disk lost something, or takes no writes."""
+    """False for a voter that is out of the quorum because its disk lost data or is unwritable."""
     clock_offset_ms: int | None = None
-    """Its machine's clock minus the leader's time, measured both ways; None of an older release."""
+    """Its system clock minus the leader's time, measured by round trip; None for an older
+    release."""
     is_caught_up: bool = False
-    """Whether it has sorted out which runs its previous process may have started."""
+    """Whether it has reconciled the runs that its previous process may have started."""
     has_cluster_secret: bool = False
-    """Of a worker: whether it can still read the cluster secret."""
+    """Workers only: whether it can still read the cluster secret."""
     member: str = ""
-    """Of a worker: the member that it is connected to."""
+    """Workers only: the member that it is connected to."""
     workers: tuple["Vitals", ...] = ()
-    """Of a member: what the workers connected to it have reported meanwhile."""
+    """Members only: the vitals received from its workers since the last report."""
 
 
 class RunningScripts(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,16 +60,16 @@ class RunningScripts(msgspec.Struct, frozen=True, kw_only=True):
     at: datetime
     """In the leader's time."""
     seconds: dict[str, float]
-    """For how long each had run, by run id."""
+    """The elapsed time of each script, by run ID."""
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The latest vitals of a node, as the leader holds them."""
+    """A node's latest vitals, as stored by the leader."""
 
     vitals: Vitals
     age_seconds: float
-    """Since they arrived."""
+    """Time since the vitals arrived."""
     clock_offset_ms: int
-    """The clock of the node's machine minus the leader's time."""
+    """The node's system clock minus the leader's time."""
     behind_seconds: float = 0.0
-    """For how long the cluster has had something that the node has not applied yet."""
+    """Replication lag: how long committed entries have been waiting to be applied on the node."""

@@ -1,16 +1,16 @@
-"""What a worker and the member that it is connected to say to each other. Pure.
+"""The protocol between a worker and the member that it is connected to.
 
-A worker holds no copy of what the cluster agrees on. It opens one request to a member that never ends, and
-both sides send messages in it: the worker asks, the member answers and, unasked, tells what concerns
-the worker's own runs (`Orders`). Each message is
+A worker has no copy of the replicated state. It opens one long-lived HTTP request that carries
+messages in both directions. The worker sends requests. The member sends responses and pushes the
+state of the worker's own runs (`Orders`). Each message consists of:
 
-    u32  length of the body, big endian
-    16 bytes  a BLAKE2b code over its number and the body, under a key of this connection
-    body, msgpack
+- u32 body length, big endian
+- a 16-byte BLAKE2b MAC of the sequence number and body, with a per-connection key
+- the body, in MessagePack
 
-so that without TLS too nobody on the way can change, leave out or repeat an order. They can read it,
-except for keys and secrets. The connection's key is derived from the worker's own key, which the header
-`Croncord-Worker` names, or from the cluster secret while the worker has no key.
+Even without TLS, an attacker on the network cannot modify, drop or replay a message, but can read
+everything except keys and secrets. The connection key is derived from the worker key named in the
+`Croncord-Worker` header, or from the cluster secret if the worker has no key yet.
 """
 
 import hashlib
@@ -41,28 +41,28 @@ from croncord.protocol.vitals import Vitals
 
 PATH: Final = "internal/v1/worker"
 NONCE_BYTES: Final = 32
-"""The member's answer begins with so many random characters."""
+"""The length of the random nonce at the start of the member's response."""
 CODE_BYTES: Final = 16
 KEY_BYTES: Final = 32
 KEY_HEADER: Final = "Croncord-Worker"
 BODY_BYTES_MAX: Final = 64 * 1024 * 1024
-"""A worker has hundreds of runs in hand at most, and a script is no larger than a megabyte."""
+"""A worker has at most hundreds of active runs, and a script is at most a megabyte."""
 
 _PURPOSE: Final = b"croncord worker's connection, 1"
 
 
-# --- credentials ----------------------------------------------------------------------------------
+# Credentials
 
 
 class OwnKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A worker's key, as the worker has it."""
+    """A worker key as stored on the worker."""
 
     id: str
     key: bytes
 
 
 class KeyClaim(NamedTuple):
-    """The percent-encoded words of the header `Croncord-Worker`. Nothing in it is proven yet."""
+    """The unverified, percent-encoded fields of the `Croncord-Worker` header."""
 
     name: str
     key: str
@@ -71,7 +71,7 @@ class KeyClaim(NamedTuple):
 
 
 class Revoked(Unauthenticated):
-    """The key is that of a removed worker. The worker believes this only with the right `proof`."""
+    """The key belongs to a removed worker. The worker trusts this only with a valid `proof`."""
 
     def __init__(self, name: str, proof: bytes, *, may_rejoin: bool) -> None:
         super().__init__(f"the worker {name[:128]} was removed from the cluster")
@@ -106,68 +106,69 @@ def cluster_secret_proof(cluster_secret: bytes, key: bytes) -> bytes:
 def masked(key: bytes, secret: bytes, label: str) -> bytes:
     """Encrypt or decrypt a key with a one-time pad. Each label must be used for one key only.
 
-    The message's code protects its integrity. Unlike AES, this needs no further library in a worker.
+    The message's MAC protects its integrity. Unlike AES, this needs no additional library on a
+    worker.
     """
     pad = hmac.digest(secret, f"croncord key pad, 1\n{label}".encode(), "sha256")
     return bytes(a ^ b for a, b in zip(key, pad, strict=True))
 
 
-# --- what a worker says ---------------------------------------------------------------------------
+# Worker requests
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Base of what a worker asks."""
+    """Base class of a worker's requests."""
 
 
 class Attach(Question, frozen=True, kw_only=True):
-    """Who it is. The first question; the answer is None, and orders follow."""
+    """The first request, which identifies the worker. The response is None, and `Orders` follow."""
 
     name: str
     disk: str
     cluster_id: str = ""
-    """The cluster that let it in."""
+    """The cluster that it joined."""
     in_hand: tuple[LogKey, ...] = ()
-    """Attempts of an earlier connection or life that it still takes care of."""
+    """Attempts from an earlier connection or process that it still manages."""
     wants_orders: bool = True
-    """False of a connection for outputs only."""
+    """False for a connection that carries only logs."""
     instance: str = ""
     """See `croncord.node.host.instance`. Releases before 0.4 send neither this nor the fields below."""
     session_key: bytes = b""
-    """The key for the secrets in its orders and results, masked with `salt` as the label."""
+    """The key for the secrets in `Orders` and results, masked with `salt` as the label."""
     salt: str = ""
     secret_proof: bytes = b""
     """See `cluster_secret_proof`."""
 
 
 class RenewKey(Question, frozen=True, kw_only=True):
-    """Ask for the next key. The answer is `NextKey`."""
+    """Request the next key. The response is `NextKey`."""
 
 
 class Propose(Question, frozen=True, kw_only=True):
-    """Have a command agreed on. The answer is `Decided`; orders that follow from it came before."""
+    """Commit a command. The response is `Decided`, and any resulting `Orders` arrive before it."""
 
     command: bytes
 
 
 class CatchUp(Question, frozen=True, kw_only=True):
-    """Have all orders that were agreed before now."""
+    """Wait for the `Orders` that reflect everything committed so far."""
 
 
 class Report(Question, frozen=True, kw_only=True):
-    """How the machine is doing. The answer is the time that counts, the leader's."""
+    """A heartbeat. The response is the leader's time."""
 
     vitals: Vitals
 
 
 class OpenOutput(Question, frozen=True, kw_only=True):
-    """Begin or continue an output there. The answer is where to go on."""
+    """Start or resume writing a log on the member. The response is the offset to continue at."""
 
     key: LogKey
     started_at: datetime
 
 
 class AppendOutput(Question, frozen=True, kw_only=True):
-    """Add to it. The answer is the new end."""
+    """Append to a log. The response is the new size."""
 
     key: LogKey
     offset: int
@@ -175,19 +176,19 @@ class AppendOutput(Question, frozen=True, kw_only=True):
 
 
 class CloseOutput(Question, frozen=True, kw_only=True):
-    """Seal it. The answer is its `LogInfo`."""
+    """Finalize a log. The response is its `LogInfo`."""
 
     key: LogKey
 
 
 class DeleteOutput(Question, frozen=True, kw_only=True):
-    """Forget outputs there."""
+    """Delete logs on the member."""
 
     keys: tuple[LogKey, ...]
 
 
 class ReadOutput(Question, frozen=True, kw_only=True):
-    """Read what another run left, from wherever it lies. The answer is `Pieces`."""
+    """Read another run's artifacts from any node that has them. The response is `Pieces`."""
 
     key: LogKey
     holders: tuple[str, ...]
@@ -195,7 +196,7 @@ class ReadOutput(Question, frozen=True, kw_only=True):
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """A question, numbered."""
+    """A request with its sequence number."""
 
     number: int
     question: (
@@ -212,30 +213,30 @@ class Asked(msgspec.Struct, frozen=True):
     )
 
 
-# --- what a member says ---------------------------------------------------------------------------
+# Member messages
 
 
 class Decided(msgspec.Struct, frozen=True):
-    """What became of a command: why it was refused, or nothing."""
+    """The result of a command: the reason for its rejection, or empty on success."""
 
     code: str = ""
     message: str = ""
 
 
 class NextKey(msgspec.Struct, frozen=True):
-    """The worker's next key, masked with its id as the label; None if no rotation is due."""
+    """The worker's next key, masked with its ID as the label; None if no rotation is due."""
 
     key: OwnKey | None
 
 
 class Pieces(msgspec.Struct, frozen=True):
-    """The next pieces of an output; none at its end."""
+    """The next chunks of a log; empty at the end."""
 
     chunks: tuple[LogChunk, ...]
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """A `CronCordError` on its way."""
+    """A serialized `CronCordError`."""
 
     kind: str
     message: str
@@ -243,7 +244,7 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The answer to the question of that number."""
+    """The response to the request with the same number."""
 
     number: int
     value: msgspec.Raw = msgspec.Raw(b"\xc0")
@@ -251,38 +252,38 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """All that a worker is to know of the agreed state; takes the place of what it knew."""
+    """The worker's complete view of the replicated state, which replaces the previous view."""
 
     cluster_id: str
     level: int
     node: Node
     """The worker itself."""
     runs: tuple[Run, ...]
-    """Its open runs, and those that it has in hand and that wait for a further attempt."""
+    """Its active runs, and runs that it still manages while they wait for a retry."""
     lost: tuple[Run, ...] = ()
-    """Runs that it has in hand and that were taken for lost."""
+    """Runs that it still manages but that the cluster has declared lost."""
     jobs: tuple[Job, ...] = ()
-    """Definitions that these runs need and that this connection has not brought yet."""
+    """Job definitions that these runs need and that were not yet sent on this connection."""
     before: tuple[Run, ...] = ()
-    """The runs after which its runs run."""
+    """The upstream runs of its runs."""
     secrets: tuple[Secret, ...] = ()
     members: dict[str, str]
-    """Web addresses of the nodes that keep outputs, by name."""
+    """URLs of the nodes that store logs, by name."""
     member: str = ""
-    """The member that sends these orders."""
+    """The member that sent this message."""
 
 
 class Dismissed(msgspec.Struct, frozen=True, tag=True):
     """The worker was removed from the cluster."""
 
     may_rejoin: bool = False
-    """Whether it is an ephemeral worker that deregistered, and that no admin removed."""
+    """Whether it is an ephemeral worker that deregistered and was not removed by an admin."""
 
 
 Told = Answer | Orders | Dismissed
 
 
-# --- errors on their way --------------------------------------------------------------------------
+# Error serialization
 
 _KINDS: Final = {
     kind.kind: kind
@@ -303,33 +304,32 @@ _KINDS: Final = {
 
 
 def failure_of(error: CronCordError) -> Failure:
-    """Return an error as it is sent."""
     return Failure(error.kind, error.message, error.hint)
 
 
 def error_of(failure: Failure) -> CronCordError:
-    """Return the error that was sent; one that this release does not know is a conflict."""
+    """Deserialize an error. An unknown kind becomes a Conflict."""
     return _KINDS.get(failure.kind, Conflict)(failure.message, hint=failure.hint)
 
 
-# --- on the wire ----------------------------------------------------------------------------------
+# Framing
 
 
 class Seal:
-    """Marks the messages of one direction, or checks them, in the order in which they are sent."""
+    """Signs or verifies the messages of one direction, in the order in which they are sent."""
 
     def __init__(self, secret: bytes, *, worker_nonce: str, member_nonce: str, of: str) -> None:
-        """Take the credential, what both sides drew for this connection, and who sends."""
+        """Derive the key from the credential, both nonces and the sending side (`of`)."""
         drawn = f"{worker_nonce}\n{member_nonce}\n{of}".encode()
         self._key = hmac.digest(hmac.digest(secret, _PURPOSE, "sha256"), drawn, "sha256")
         self._count = 0
 
     def wrap(self, body: bytes) -> bytes:
-        """Return the next message."""
+        """Return the body framed as the next message."""
         return len(body).to_bytes(4) + self._next_code(body) + body
 
     def check(self, code: bytes, body: bytes) -> None:
-        """Raise Unauthenticated unless this is the next message of who knows the secret."""
+        """Raise Unauthenticated unless `code` is the valid MAC of the next message."""
         if not hmac.compare_digest(code, self._next_code(body)):
             raise Unauthenticated("a message on a worker connection failed its integrity check")
 
@@ -340,7 +340,7 @@ class Seal:
 
 
 def length_of(head: bytes, limit: int = BODY_BYTES_MAX) -> int:
-    """Return how long the body is after these four bytes. Raises Malformed."""
+    """Parse the four-byte length prefix. Raises Malformed if it exceeds the limit."""
     length = int.from_bytes(head)
     if length > limit:
         raise Malformed(f"a message of {length} bytes exceeds the limit of {limit} bytes")

@@ -1,1 +1,1 @@
-"""What the cluster agrees on, and the machinery that makes it agree."""
+"""Raft consensus and state replication."""

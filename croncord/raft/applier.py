@@ -1,7 +1,7 @@
-"""The agreed state on the event loop's thread: applying entries, waking who waits for them.
+"""Applies committed entries to the replicated state on the event loop and wakes waiters.
 
-Both replicas use it. An entry is decoded and applied once; what cannot be decoded here (a newer
-version wrote it) stops the node, because skipping it would make this node's state differ.
+Both replica implementations use it. Each entry is decoded and applied once. An entry that cannot be
+decoded, because a newer release wrote it, stops the node: skipping it would make the state diverge.
 """
 
 import asyncio
@@ -30,30 +30,31 @@ _log = logging.getLogger(__name__)
 
 SNAPSHOT_ENTRIES = 10_000
 SNAPSHOT_SHARE = 4
-"""A snapshot writes every row of every table. With at least a quarter as many entries between two of
-them they take an eighth of what applying takes, whatever the size; and a restart, which applies the entries
-after the last one, does so for about as long as it reads that."""
+"""A snapshot writes every row of every table, so it is due only after one entry per four rows.
+Snapshots then cost an eighth of the apply time at any state size, and a restart spends about as
+long replaying entries as reading the snapshot."""
 DIGEST_EVERY = 64
 _DIGESTS_KEPT = 256
 _DIGEST_FORMAT = "2"
-"""How the digest of a state is made. The release a8960ff has another way, and says so in eight characters."""
+"""Version of the state digest algorithm. Release a8960ff uses another algorithm, whose digests have
+an eight-character prefix."""
 
 
 class Unappliable(CronCordError):
-    """An agreed entry cannot be applied here; going on would make this node's state differ."""
+    """A committed entry cannot be applied. Continuing would make this node's state diverge."""
 
     kind = "unappliable"
     title = "Cannot apply Raft entry"
 
 
 class Applier:
-    """The state, as of `applied_index`, and everybody who waits for it to move."""
+    """Holds the state as of `applied_index`, and the listeners and futures that wait on it."""
 
     def __init__(self, store: Store = in_memory) -> None:
         self.state = ClusterState(store)
         self.applied_index = 0
         self.last_digest: tuple[int, str] | None = None
-        """Index and digest of the state as last noted, to be compared with other nodes'."""
+        """Index and value of the latest state digest, for comparison with other nodes."""
         self._digests: dict[int, str] = {}
         self._expected: dict[int, str] = {}
         self._requests = AppliedRequests()
@@ -63,12 +64,12 @@ class Applier:
         self._restored: list[Callable[[], None]] = []
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
-        """Call the listener for each applied command; returns how to stop that."""
+        """Call the listener for each applied command. Returns an unsubscribe function."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     def on_restored(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call the listener when a snapshot took the state's place; returns how to stop that."""
+        """Call the listener after each snapshot restore. Returns an unsubscribe function."""
         self._restored.append(listener)
         return lambda: self._restored.remove(listener)
 
@@ -83,11 +84,11 @@ class Applier:
         return self._requests.variant_of(request_id)
 
     def forget(self, request_id: bytes) -> None:
-        """Nobody waits for this request any more."""
+        """Stop waiting for a request."""
         self._waiting.pop(request_id, None)
 
     def apply(self, index: int, entry: bytes) -> None:
-        """Apply an agreed entry. Raises Unappliable when this node must stop."""
+        """Apply a committed entry. Raises Unappliable if this node must stop."""
         try:
             request_id, body = unseal(entry)
             command = decode_command(body)
@@ -138,7 +139,7 @@ class Applier:
             )
 
     def _answer_again(self, request_id: bytes) -> None:
-        """Give who repeats a request the outcome that it had."""
+        """Resolve a repeated request with its original outcome."""
         future = self._waiting.pop(request_id, None)
         if future is None or future.done():
             return
@@ -158,12 +159,12 @@ class Applier:
             try:
                 listener(index, command, outcome)
             except Exception:  # noqa: BLE001 - the fallback is named below
-                # A listener only watches: its fault must not keep the state from moving on
-                # (scenario s6: pysyncobj applies the command twice).
+                # A failing listener must not block the state machine (scenario s6: pysyncobj
+                # applies the command twice).
                 _log.exception("a state listener failed at Raft entry %d", index)
 
     def advance(self, index: int) -> None:
-        """Everything up to `index` is applied."""
+        """Mark all entries up to `index` as applied."""
         self.applied_index = index
         if self._indexes and self._indexes[0][0] <= index:
             due = [future for wanted, future in self._indexes if wanted <= index]
@@ -197,7 +198,7 @@ class Applier:
 
     def _compare(self, index: int, mine: str, expected: str) -> None:
         if mine.partition(":")[0] != expected.partition(":")[0]:
-            return  # the other release makes them in another way
+            return  # the other release uses a different digest format
         if mine != expected:
             raise Unappliable(
                 f"This node's replicated state differs from the leader's at Raft entry {index}",
@@ -215,7 +216,7 @@ class Applier:
             await future
 
     def restore(self, index: int, restored: Restored) -> None:
-        """Replace everything by a snapshot, which holds the outcomes of what was skipped over."""
+        """Replace the state with a snapshot, which includes the outcomes of skipped entries."""
         self.state, self._requests = restored
         self._check_level(index)
         self._digests.clear()
@@ -227,7 +228,7 @@ class Applier:
             listener()
 
     def give_up(self) -> None:
-        """End all waiting, as if its time were up: nothing will be applied any more."""
+        """Fail all waiters with TimeoutError, because no more entries will be applied."""
         waiting: list[asyncio.Future[Any]] = [*self._waiting.values()]
         waiting += [future for _index, future in self._indexes]
         self._waiting, self._indexes = {}, []
@@ -236,12 +237,12 @@ class Applier:
                 future.set_exception(TimeoutError("this node has stopped"))
 
     def is_snapshot_due(self, index: int) -> bool:
-        """Whether enough was applied since the snapshot at that entry for another one."""
+        """Check whether enough entries were applied since the snapshot at `index`."""
         entries = self.applied_index - index
         return entries >= SNAPSHOT_ENTRIES and entries * SNAPSHOT_SHARE >= self.state.rows()
 
     def capture(self) -> Callable[[], Iterable[bytes]]:
-        """Copy the state now (milliseconds); the result encodes the copy, on any thread."""
+        """Copy the state (takes milliseconds). Return a function that encodes it on any thread."""
         copy, requests = copy_state(self.state), self._requests.copy()
         outcomes = self._requests.copy_outcomes()
         return lambda: encode_image(copy, requests, outcomes)

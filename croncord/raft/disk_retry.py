@@ -1,8 +1,8 @@
-"""What the journal does while its disk refuses: it tries again, and says so.
+"""Retry policy for failed Raft journal writes.
 
-Nothing that was not written has left this node, so waiting is safe: to the others it is a node whose disk
-is slow, and after a while one that is silent. Ending instead would have the service manager start it every
-few seconds, on a disk that is as it was.
+Waiting is safe, because nothing unwritten has left this node. Other nodes see it as slow, and later
+as unreachable. Exiting would only make the service manager restart it every few seconds on the same
+failing disk.
 """
 
 import logging
@@ -19,27 +19,30 @@ _log = logging.getLogger(__name__)
 
 
 class DiskPatience:
-    """Decides after each refusal whether there is another attempt. Called on the journal's thread."""
+    """Decides whether to retry a failed write. Called on the journal's thread."""
 
     def __init__(self, make_room: Callable[[], bool] = lambda: False) -> None:
-        """`make_room` gives up what is kept for a full disk, and says whether there was anything."""
+        """`make_room` releases the emergency disk reserve and returns whether there was any."""
         self.refusal: StoreError | None = None
-        """Why nothing can be written at present; for any thread to read."""
+        """The current write error, or None. Any thread may read it."""
         self._make_room = make_room
         self._is_endless = False
         self._is_over = threading.Event()
         self._tries = 0
 
     def begin(self) -> None:
-        """Wait for the disk as long as it takes from now on: the node has started."""
+        """Retry indefinitely from now on. Called once the node has started."""
         self._is_endless = True
 
     def end(self) -> None:
-        """Wait no more: the node is to stop."""
+        """Stop retrying, because the node is shutting down."""
         self._is_over.set()
 
     def goes_on(self, refusal: StoreError, *, is_full: bool) -> bool:
-        """Whether to try again, after a pause unless it is the first time or there is room now."""
+        """Return whether to retry.
+
+        Sleeps first, except on the first retry or if space was freed.
+        """
         if is_full and self._make_room():
             self._tries = 0
             return True
@@ -54,7 +57,7 @@ class DiskPatience:
         return not self._is_over.wait(RETRY_SECONDS)
 
     def succeeded(self) -> None:
-        """Note that the disk has taken it."""
+        """Record a successful write."""
         if self.refusal is not None:
             _log.warning("writes to the Raft journal are succeeding again")
         self.refusal, self._tries = None, 0

@@ -1,13 +1,13 @@
-"""How long the engine waits, and how much it sends at once."""
+"""Timeouts and batch sizes of the Raft engine."""
 
 import msgspec
 from pysyncobj import SyncObjConf
 
 
 class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Times of the protocol, in seconds. The defaults were measured on two busy cores.
+    """Raft protocol settings. The default times were measured on two busy cores.
 
-    An election after a crash does not wait for them: the broken connection says enough.
+    After a crash, the broken connection triggers an election without waiting for these timeouts.
     """
 
     election_min_seconds: float = 1.0
@@ -15,10 +15,11 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_seconds: float = 0.1
     batch_bytes: int = 256 * 1024
     entries_kept: int = 5000
-    """Entries kept behind a snapshot, so that a short absence costs no transfer."""
+    """Log entries kept before a snapshot, so that a briefly absent node needs no snapshot
+    transfer."""
 
     def conf(self) -> SyncObjConf:
-        """Return pysyncobj's form of it. It never reads or writes a file itself."""
+        """Return the pysyncobj configuration, with which the library does no file I/O."""
         return SyncObjConf(
             autoTick=False,
             appendEntriesUseBatch=True,

@@ -1,4 +1,4 @@
-"""The thread that drives the engine, and the crossing between it and the event loop."""
+"""The thread that runs the Raft engine, and its interface to the event loop."""
 
 import asyncio
 import logging
@@ -39,12 +39,12 @@ _log = logging.getLogger(__name__)
 _WAIT_SECONDS: Final = 0.05
 _SNAPSHOT_ASK_SECONDS: Final = 0.5
 _ANSWERS_WITHIN: Final = 3
-"""Heartbeats. Who has not answered for longer may be dead."""
+"""In heartbeat intervals. A member that has not responded for longer may be down."""
 _watched = attrgetter("role", "leader", "term", "has_quorum", "members", "is_expelled")
 
 
 class Handed(msgspec.Struct, frozen=True):
-    """What crosses to the loop: an agreed entry, or a restored state."""
+    """A committed entry or a restored state, passed to the event loop."""
 
     index: int
     entry: bytes = b""
@@ -52,7 +52,7 @@ class Handed(msgspec.Struct, frozen=True):
 
 
 class _Known(msgspec.Struct, frozen=True):
-    """What the engine's thread last said about itself."""
+    """The status that the engine thread last published."""
 
     role: str
     leader: str | None
@@ -70,7 +70,7 @@ class _Known(msgspec.Struct, frozen=True):
 
 
 class EngineThread:
-    """Owns journal, snapshots, transport and engine; everything else talks to it."""
+    """Owns the journal, snapshots, transport and engine, and mediates all access to them."""
 
     def __init__(
         self,
@@ -110,7 +110,8 @@ class EngineThread:
         self._topology = -1
         self.restored_index = 0
         self.recovered_index = 0
-        """Everything up to here was agreed before this start; it is applied without any leader."""
+        """Entries up to this index were committed before startup, and are applied without a
+        leader."""
         self._snapshot_asked_at = 0.0
         self._ticked_at = time.monotonic()
         self._known = _Known("follower", None, 0, 0, 0.0, False, tuple(sorted(members)), (name,))
@@ -118,7 +119,7 @@ class EngineThread:
         self._began_at = 0.0
         self.loop_watch = LoopWatch(self._call_on_loop)
 
-    # -- life --------------------------------------------------------------------------------
+    # Lifecycle
 
     async def start(
         self,
@@ -130,7 +131,7 @@ class EngineThread:
         *,
         complete: Callable[[bytes, TriggerRun], None],
     ) -> None:
-        """Open everything, then run. Raises StoreError or ConfigError."""
+        """Open the storage and transport, and start the thread. Raises StoreError, ConfigError."""
         self._loop = asyncio.get_running_loop()
         self._drain, self._notify, self._fail = drain, notify, fail
         self._give_snapshot, self._compare, self._complete = give_snapshot, compare, complete
@@ -197,7 +198,8 @@ class EngineThread:
             else:
                 self._report(error)
         except Exception as error:  # noqa: BLE001 - the fallback is named below
-            # Whatever it is, going on could lose agreed entries: stop, and say so.
+            # Continuing after any unexpected error could lose committed entries, so stop and report
+            # it.
             _log.exception("the consensus thread failed")
             self._report(
                 StoreError(
@@ -222,7 +224,7 @@ class EngineThread:
             raise
 
     def _beat(self) -> None:
-        """Speak for a leader whose thread waits for a slow disk."""
+        """Send the leader's heartbeats while the engine thread is blocked on a slow disk."""
         engine = self._engine
         assert engine is not None
         while not self._stopped.wait(self._settings.heartbeat_seconds):
@@ -246,14 +248,14 @@ class EngineThread:
         try:
             engine.destroy()
         except Exception:  # noqa: BLE001 - the fallback is named below
-            # The journal refused its last sync; what it lost was never acknowledged.
+            # The journal's last sync failed. The lost entries were never acknowledged.
             _log.exception("could not close the Raft journal cleanly")
         if self._bell is not None:
             self._transport.poller.unsubscribe(self._bell.fileno())
             self._bell.close()
 
     def halt(self) -> None:
-        """Stop soon, without waiting."""
+        """Request a stop without waiting for it."""
         self._stopping = True
         self._patience.end()
         self._wake()
@@ -268,11 +270,11 @@ class EngineThread:
 
     @property
     def is_running(self) -> bool:
-        """Whether it takes part."""
+        """Whether the thread was started and is not stopping."""
         return self._thread is not None and not self._stopping
 
     def is_working(self, within_seconds: float) -> bool:
-        """Whether its thread lives, and has gone round within the last seconds or waits for its disk."""
+        """Check that the thread is alive and has ticked recently or is waiting for its disk."""
         thread = self._thread
         if thread is None or not thread.is_alive():
             return False
@@ -282,7 +284,7 @@ class EngineThread:
         )
 
     def figures(self) -> Iterable[Family]:
-        """Return the metrics of the consensus layer; nothing before the start."""
+        """Return the Raft metrics, which are empty before the start."""
         engine = self._engine
         if engine is None:
             return ()
@@ -290,7 +292,7 @@ class EngineThread:
             engine.stall_transfers
         )
 
-    # -- from the loop -----------------------------------------------------------------------
+    # Called from the event loop
 
     def _wake(self) -> None:
         if self._bell is not None:
@@ -301,42 +303,41 @@ class EngineThread:
         self._wake()
 
     def submit(self, proposal: Proposal) -> None:
-        """Queue a proposal."""
         if self._engine is not None:
             self._engine.submit(proposal)
             self._wake()
 
     def submit_forwarded(self, entry: bytes, sequel: Sequel | None) -> None:
-        """Queue what another node forwarded, with its sequel."""
+        """Queue an entry that another node forwarded, with its follow-up (`sequel`)."""
         if self._engine is not None:
             self._engine.submit_forwarded(entry, sequel)
             self._wake()
 
     def is_free(self, index: int) -> bool:
-        """Whether the log ends before that index, as far as another thread can tell."""
+        """Check whether the log ends before `index`. The result may be stale."""
         end = (
             [] if self._engine is None else self._engine.log.entries[-1:]
-        )  # its thread may clear it
+        )  # the engine thread may clear the list
         return all(entry[1] < index for entry in end)
 
     def own_term(self, applied_index: int) -> int:
-        """Return the term in which the state as of that index is enough to decide from, else 0."""
+        """Return the leader's term if the state at that index is current, otherwise 0."""
         engine, known = self._engine, self._known
         if engine is None or not known.has_quorum or engine.commit_index > applied_index:
             return 0
         return known.own_term
 
     def answering(self) -> frozenset[str]:
-        """As leader, return the members that answered within the last few heartbeats, and this one."""
+        """Return the leader and the members that responded recently. Empty on other nodes."""
         engine = self._engine
         if engine is None or engine.role != LEADER:
             return frozenset()
         since = engine.now() - _ANSWERS_WITHIN * self._settings.heartbeat_seconds
-        heard = engine.last_response.copy().items()  # its thread may change it
+        heard = engine.last_response.copy().items()  # the engine thread may modify it
         return frozenset({self._name, *(node.id for node, at in heard if at > since)})
 
     def forget(self, proposal: Proposal) -> None:
-        """Stop repeating a proposal that nobody waits for any more."""
+        """Stop retrying a proposal that has no waiter any more."""
         if not proposal.withdraw():
             return
         request_id = proposal.request_id
@@ -359,54 +360,53 @@ class EngineThread:
         return await future
 
     async def hand_leadership_over(self) -> None:
-        """Ask the engine to begin a transfer."""
+        """Start a leadership transfer."""
         self._post(lambda engine: engine.hand_leadership_over())
 
     def announce_digest(self, index: int, digest: str) -> None:
-        """Tell the others what the state was at an index; only a leader does."""
+        """Broadcast the state digest at an index. Only a leader sends it."""
         self._posted.append(lambda engine: engine.announce_digest(index, digest))
 
     def remove_member(self, name: str) -> None:
-        """Ask whoever leads to remove a voter."""
+        """Ask the leader to remove a voter."""
         self._post(lambda engine: engine.ask_removal(name))
 
     def follow_roster(self, roster: Roster) -> None:
-        """Tell the engine who is in, as the state has it now."""
+        """Pass the current membership from the replicated state to the engine."""
         self._post(lambda engine: engine.follow_roster(roster))
 
     def hint_address(self, name: str, address: str) -> None:
-        """Tell where a node may be reached that is not where it was agreed to be."""
+        """Give the transport an address for a node that is not at its committed address."""
         self._post(lambda _engine: self._transport.hints.update({name: address}))
 
     def take_snapshot(self, index: int, encode: Callable[[], Iterable[bytes]]) -> None:
-        """Have a snapshot of the state as of `index` written."""
+        """Request a snapshot of the state as of `index`."""
         self._post(lambda engine: engine.take_snapshot(index, encode))
 
     def handed(self) -> Iterator[Handed]:
-        """Take what was handed over, one by one."""
+        """Yield and remove the items queued for the event loop."""
         self._drain_scheduled = False
         while self._handed:
             yield self._handed.popleft()
 
     def drain_later(self) -> None:
-        """Go on draining in the loop's next round."""
+        """Continue draining in the next iteration of the event loop."""
         if not self._drain_scheduled:
             self._drain_scheduled = True
             self._loop.call_soon(self._drain)
 
     def quiet_index(self) -> int:
-        """Newest index that was handed over when nothing waits: no-ops need no applying."""
+        """Return the engine's applied index, including no-ops, or 0 while entries are queued."""
         index = self._quiet_index
         return 0 if self._handed else index
 
     def status(self, applied_index: int) -> ReplicaStatus:
-        """Return what is known."""
         known, refusal = self._known, self._patience.refusal
         if refusal is not None or not self.is_running:
             known = msgspec.structs.replace(known, role="follower", leader=None, has_quorum=False)
         age = 0.0
         if known.role != "leader":
-            # Since this start, when no leader has spoken yet.
+            # Count from startup if no leader has been in contact yet.
             since = known.contact_at or self._began_at
             age = max(self._engine.now() - since, 0.0) if self._engine else 0.0
         fresh = known.role == "leader" or age <= self._settings.election_max_seconds
@@ -436,14 +436,14 @@ class EngineThread:
         told = self._transport.unreached()
         return {name: Unreached(reason, now - since) for name, (reason, since) in told.items()}
 
-    # -- engine.machine.Machine, on the engine's thread --------------------------------------
+    # The `Machine` interface, called on the engine thread
 
     def committed(self, index: int, term: int, entry: bytes) -> None:  # noqa: ARG002 - Machine
-        """Hand an agreed entry to the loop, which is woken at the end of the tick."""
+        """Queue a committed entry for the event loop, which is woken at the end of the tick."""
         self._handed.append(Handed(index, entry))
 
     def restored(self, index: int, state: Restored) -> None:
-        """Hand a restored state to the loop."""
+        """Queue a restored state for the event loop."""
         self.restored_index = index
         self._handed.append(Handed(index, restored=state))
         self._wake_loop()
@@ -454,18 +454,18 @@ class EngineThread:
             self._loop.call_soon_threadsafe(self._drain)
 
     def snapshot_wanted(self) -> None:
-        """Ask the loop for a snapshot; once in a while is enough."""
+        """Ask the event loop for a snapshot, with rate limiting."""
         now = time.monotonic()
         if now - self._snapshot_asked_at > _SNAPSHOT_ASK_SECONDS:
             self._snapshot_asked_at = now
             self._loop.call_soon_threadsafe(self._give_snapshot)
 
     def digest_announced(self, index: int, digest: str) -> None:
-        """Let the loop compare, once it has got there."""
+        """Have the event loop compare the digest once it has applied that index."""
         self._loop.call_soon_threadsafe(self._compare, index, digest)
 
     def acceptable(self, entry: bytes) -> bool:
-        """Whether to append what another node proposes; runs are asked for by way of the loop."""
+        """Check whether to append a forwarded proposal. `TriggerRun` goes via the loop instead."""
         try:
             command = decode_command(unseal(entry)[1])
         except ValueError as error:
@@ -477,7 +477,7 @@ class EngineThread:
         return True
 
     def _publish(self) -> None:
-        """Say what is new, after each tick."""
+        """Publish the engine's status after each tick."""
         engine = self._engine
         self._ticked_at = time.monotonic()
         if engine is None:

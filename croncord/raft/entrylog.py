@@ -1,8 +1,8 @@
-"""The Raft log in memory, as pysyncobj reads it, and the contract of what makes it durable.
+"""The in-memory Raft log that pysyncobj reads, and the interface for making it durable.
 
-Every change is buffered. Nothing that depends on it may leave this node before `sync` returned:
-no vote, no acknowledgement, no counting of the own copy. Term and vote are the exception: setting
-them is synchronous, because they are rare and always followed by a message.
+Changes are buffered. Until `sync` returns, the node must not vote, acknowledge or count its own
+copy based on them. Term and vote are written synchronously, because they change rarely and a
+message always follows.
 """
 
 import time
@@ -15,11 +15,11 @@ from pysyncobj.journal import Journal
 from croncord.metrics import DISK_SECONDS, Histogram
 
 Entry = tuple[bytes, int, int]
-"""Command, index, term: the order is pysyncobj's."""
+"""(command, index, term), in pysyncobj's order."""
 
 
 class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
-    """The log's entries in memory, with term, vote and commit index. Subclasses store them."""
+    """In-memory log entries with term, vote and commit index. Subclasses persist them."""
 
     def __init__(self) -> None:
         self.entries: list[Entry] = []
@@ -27,13 +27,13 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
         self.vote: str | None = None
         self.commit = 1
         self.founded = False
-        """Whether this node has ever taken part: a log without it is new, or was lost."""
+        """Whether this node has participated in the cluster. False for a new or lost log."""
         self.rolled_back = False
-        """Whether this log once held more than it does, and its node has not been let in since."""
+        """Whether this log has lost entries and the node has not been readmitted since."""
         self.identity = 0
-        """Drawn once in the life of a disk: a wiped node has another one."""
+        """Random ID, generated once per disk. A wiped node gets a new one."""
         self.level = 1
-        """The cluster's level: a release that does not know it must not take the log for its own."""
+        """Cluster feature level. A release that does not support it must not open the log."""
         self.dirty = False
         self.syncs = 0
         self.sync_seconds = Histogram(DISK_SECONDS)
@@ -51,16 +51,14 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def first_index(self) -> int:
-        """Index of the oldest entry that is kept."""
         return self.entries[0][1]
 
     @property
     def last_index(self) -> int:
-        """Index of the newest entry."""
         return self.entries[-1][1]
 
     def at(self, index: int) -> Entry | None:
-        """Return the entry at a log index, or None when it is not here."""
+        """Return the entry at a log index, or None if it is out of range."""
         if not self.entries:
             return None
         offset = index - self.entries[0][1]
@@ -76,7 +74,7 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
         self.dirty = True
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803 - pysyncobj's Journal
-        """Cut the tail, starting at an offset (not an index)."""
+        """Delete the entries from a list offset (not a log index) to the end."""
         gone = self.entries[entryFrom:]
         if gone:
             del self.entries[entryFrom:]
@@ -84,7 +82,7 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
             self.dirty = True
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803 - pysyncobj's Journal
-        """Cut the head, up to but excluding an offset (not an index)."""
+        """Delete the entries before a list offset (not a log index)."""
         gone = self.entries[: max(entryTo, 0)]
         if gone:
             del self.entries[: len(gone)]
@@ -92,42 +90,38 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
             self.dirty = True
 
     def clear(self) -> None:
-        """Remove all entries."""
         self.deleteEntriesFrom(0)
 
     def replace(self, entries: Sequence[Entry]) -> None:
-        """Put these entries in place of all others, in one sync."""
+        """Replace all entries. The next sync writes the change atomically."""
         self.clear()
         for entry in entries:
             self.add(*entry)
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - pysyncobj's
-        """Remember the commit index, written with the next sync: losing it loses nothing."""
+        """Set the commit index. It is written with the next sync, since losing it is harmless."""
         if raftCommitIndex != self.commit:
             self.commit = raftCommitIndex
             self.store_meta()
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802 - pysyncobj's Journal
-        """Return the commit index last remembered."""
         return self.commit
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
-        """Make term and vote durable, now."""
+        """Set the term and vote, and sync immediately."""
         self.term, self.vote = term, votedForNodeId
         self.store_meta()
         self.dirty = True
         self.sync()
 
     def getCurrentTerm(self) -> int:  # noqa: N802 - pysyncobj's Journal
-        """Return the durable term."""
         return self.term
 
     def getVotedForNodeId(self) -> str | None:  # noqa: N802 - pysyncobj's Journal
-        """Return who got this node's vote in the durable term."""
         return self.vote
 
     def found(self) -> None:
-        """Remember, durably, that this node takes part from now on."""
+        """Durably record that this node participates from now on."""
         if not self.founded:
             self.founded, self.rolled_back = True, False
             self.store_meta()
@@ -135,12 +129,12 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
             self.sync()
 
     def roll_back(self) -> None:
-        """Remember, durably, that this disk went back in time: its node takes no part until it is let in."""
+        """Durably mark the disk as rolled back. The node cannot participate until readmitted."""
         self.founded, self.rolled_back = False, True
         self.store_marks()
 
     def identify(self, identity: int) -> None:
-        """Give the disk its identity, durably, unless it has one."""
+        """Durably set the disk's identity, unless it has one."""
         if not self.identity:
             self.identity = identity
             self.store_meta()
@@ -148,16 +142,16 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
             self.sync()
 
     def reach_level(self, level: int) -> None:
-        """Remember the cluster's level, durably."""
+        """Durably raise the stored cluster feature level."""
         if level > self.level:
             self.level = level
             self.store_marks()
 
     def sync(self) -> None:
-        """Make everything so far durable.
+        """Make all buffered changes durable.
 
-        A sync that failed is final (the kernel may have dropped the pages it could not write), so
-        every later call raises the same error.
+        A failed sync is permanent, because the kernel may have dropped the pages that it could not
+        write. Every later call raises the same error.
         """
         if self._failure is not None:
             raise self._failure
@@ -185,44 +179,44 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
 
     @abstractmethod
     def store_meta(self) -> None:
-        """Buffer term, vote, commit index, founding and identity."""
+        """Buffer the term, vote, commit index, `founded` and `identity`."""
 
     @abstractmethod
     def store_marks(self) -> None:
-        """Make the cluster's level, and whether this disk went back in time, durable, now."""
+        """Write the feature level and `rolled_back` durably and immediately."""
 
     @abstractmethod
     def write(self) -> None:
-        """Write what is buffered in one atomic, durable step."""
+        """Write the buffered changes atomically and durably."""
 
     @abstractmethod
     def close(self) -> None:
-        """Release files; what was not synced may be lost."""
+        """Release the files. Unsynced changes may be lost."""
 
 
 class VolatileLog(EntryLog):
-    """A log that forgets everything with the process: for a cluster of one without a disk."""
+    """A memory-only log, for a single-node cluster without a data directory."""
 
     def store_entry(self, entry: Entry) -> None:
-        """Keep nothing."""
+        """Do nothing."""
 
     def store_removal(self, first: int, last: int) -> None:
-        """Keep nothing."""
+        """Do nothing."""
 
     def store_meta(self) -> None:
-        """Keep nothing."""
+        """Do nothing."""
 
     def store_marks(self) -> None:
-        """Keep nothing."""
+        """Do nothing."""
 
     def write(self) -> None:
-        """Keep nothing."""
+        """Do nothing."""
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Do nothing."""
 
 
 def plain(value: Any) -> Entry:
-    """Return an entry as it came over the wire (a list) in its stored form."""
+    """Convert an entry from its wire form (a list) to its stored form."""
     command, index, term = value
     return bytes(command), index, term

@@ -1,6 +1,7 @@
-"""A state put on an empty disk, as if this node had agreed on it alone: how a restore begins.
+"""First step of a restore: installs a state in an empty data directory.
 
-It becomes the snapshot of a group whose only voter is this node. Others join it as they join any.
+The state becomes the snapshot of a Raft group whose only voter is this node. Other nodes then join
+as usual.
 """
 
 from pathlib import Path
@@ -17,10 +18,10 @@ from croncord.state.state import ClusterState
 def install(
     data_dir: Path, state: ClusterState, *, name: str, address: str, index: int, term: int
 ) -> None:
-    """Write snapshot and journal of a group of one that has agreed on `state` at `index`.
+    """Write the snapshot and journal of a single-node group with `state` committed at `index`.
 
-    The snapshot is in its place before the journal says that this node was founded. `index` is at
-    least 2. Raises Conflict when a node has run on this disk, StoreError when the disk refuses.
+    The snapshot is written before the journal marks the node as founded. `index` must be at least
+    2. Raises Conflict if the directory already has node data, and StoreError if a write fails.
     """
     directory = data_dir / "raft"
     if (directory / "journal").exists() or (directory / "snapshot").exists():

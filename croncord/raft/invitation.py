@@ -1,18 +1,22 @@
-"""How a new machine gets the cluster secret or a worker key over a network that others listen to.
+"""Join protocol: sends the cluster secret or a worker key over an untrusted network.
 
-A join token is an id and 32 random bytes. The cluster keeps the id and a key derived from the bytes
-(HKDF), never the bytes. A machine that has the cluster secret already uses a key derived from that.
+A join token is an ID plus 32 random bytes. The cluster stores the ID and a key derived from the
+bytes (HKDF), never the bytes. A host that already has the cluster secret derives the key from that
+instead.
 
-    machine > node   token id, time, what it wants to be, X25519 public key, HMAC(key, all of it)
-    node > machine   X25519 public key, answer sealed with ChaCha20-Poly1305
+- Request: token ID, time, join request, X25519 public key, and an HMAC of all of these.
+- Response: X25519 public key, and the payload encrypted with ChaCha20-Poly1305.
 
-The answer's key comes from HKDF over the X25519 result, salted with an HMAC of both messages under
-the key. So the token never travels; who hears everything and learns the token later still cannot
-read the secret; who repeats a request gets an answer that only the first asker can open; and an
-answer that opens was made by the cluster. This needs no TLS, and takes nothing from it.
+The response key is the HKDF of the X25519 shared secret, salted with an HMAC of both public keys
+under the token's key. As a result, with or without TLS:
 
-Another holder of the same token could forge an answer. So in a cluster with automatic TLS, the token
-ends with the fingerprint of the CA, and an answer that names another CA is rejected.
+- The token is never transmitted.
+- An eavesdropper who learns the token later still cannot read the secret.
+- Only the original requester can decrypt the response to a replayed request.
+- A response that decrypts is authenticated by the token.
+
+Another holder of the same token could forge a response. With automatic TLS, the token therefore
+ends with the CA's fingerprint, and a response with a different CA is rejected.
 """
 
 import hashlib
@@ -51,7 +55,7 @@ _SEALED: Final = b"croncord join answer, 1"
 
 class _Signed(msgspec.Struct, frozen=True, array_like=True):
     token_id: str
-    """Empty for the cluster secret."""
+    """Empty if the request is signed with the cluster secret."""
     at_ms: int
     request: bytes
     public: bytes
@@ -76,22 +80,22 @@ _decode_answer = msgspec.msgpack.Decoder(JoinAnswer).decode
 
 
 class Invitations:
-    """The cluster's side (`croncord.protocol.join.Invitations`)."""
+    """The server side of the join protocol (`croncord.protocol.join.Invitations`)."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
 
     def make(self) -> NewInvitation:
-        """Draw a new token."""
+        """Generate a join token."""
         token_id, secret = os.urandom(_ID_BYTES).hex(), os.urandom(TOKEN_BYTES)
         text = urlsafe_b64encode(secret).decode().rstrip("=")
         token = f"{TOKEN_PREFIX}{token_id}.{text}"
         return NewInvitation(id=token_id, token=token, key=_token_key(token_id, secret).hex())
 
     def open(self, body: bytes, key_of: Callable[[str], str | None]) -> OpenedRequest:
-        """Read a request; `key_of` gives the key that is kept of a token.
+        """Parse and authenticate a request. `key_of` returns the stored key for a token ID.
 
-        Raises Malformed, and Unauthenticated when it was not made with that token or secret.
+        Raises Malformed, or Unauthenticated if the token or secret does not match.
         """
         try:
             envelope = _decode_envelope(body)
@@ -125,9 +129,9 @@ class Invitations:
         )
 
     def seal(self, opened: OpenedRequest, answer: JoinAnswer) -> bytes:
-        """Return the answer, readable by who asked only; without a worker key, it has the cluster secret.
+        """Encrypt the response for the requester. Raises Malformed.
 
-        Raises Malformed.
+        The cluster secret is included unless the response has a worker key.
         """
         private = X25519PrivateKey.generate()
         public = _public_bytes(private)
@@ -139,12 +143,12 @@ class Invitations:
 
 
 class JoinCall:
-    """The new machine's side: one request, and the reading of its answer."""
+    """The client side of the join protocol: one request and its response."""
 
     def __init__(
         self, request: JoinRequest, *, now_ms: int, token: str = "", secret: bytes = b""
     ) -> None:
-        """Take a token or the cluster secret. Raises ConfigError when the token cannot be one."""
+        """Sign with a token or the cluster secret. Raises ConfigError for a malformed token."""
         self._private = X25519PrivateKey.generate()
         self._public = _public_bytes(self._private)
         token_id, self._key = _read_token(token) if token else ("", _secret_key(secret))
@@ -153,7 +157,7 @@ class JoinCall:
         self.body = _encode(_Envelope(signed, hmac.digest(self._key, signed, "sha256")))
 
     def read(self, answer: bytes) -> JoinAnswer:
-        """Open the answer. Raises Unauthenticated when the cluster did not make it for us."""
+        """Decrypt the response. Raises Unauthenticated if it cannot be verified."""
         try:
             sealed = _decode_sealed(answer)
             key = _answer_key(

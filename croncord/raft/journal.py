@@ -1,15 +1,15 @@
-"""The durable Raft log: an LMDB environment of its own, and a tail of what was synced last.
+"""The durable Raft log: a dedicated LMDB environment plus a write-ahead file, the tail.
 
-A sync writes one record to the tail (see `tail`) and flushes it. When the tail is full, and when
-nothing was written for a second, its records are folded into LMDB in one transaction. Records and
-transactions appear whole or not at all, so a truncation together with the entries that replace it
-is one atomic step, wherever the power fails. On top of that every entry carries a CRC over its
-index, term and bytes: what the disk returns is checked when the log is opened, and a damaged or
-missing entry stops the node with a sentence about what to do. It is never skipped over, because an
-acknowledged entry may be among what is lost.
+A sync appends one record to the tail (see `Tail`) and flushes it. When the tail is full or has been
+idle for a second, its records are folded into LMDB in one transaction. Records and transactions are
+atomic, so a truncation and its replacement entries survive a power failure together or not at all.
 
-A disk that refuses a write is not damaged. What the tail does not take goes into LMDB, with all that the
-tail holds; what LMDB does not take is tried again, for as long as `patience` lasts.
+Each entry also has a CRC of its index, term and bytes, which is checked when the log is opened. A
+corrupted or missing entry stops the node with recovery instructions. It is never skipped, because
+it may have been acknowledged.
+
+A failed write is not corruption. If the tail cannot be written, the record and the whole tail go to
+LMDB. Failed LMDB writes are retried for as long as `patience` allows.
 """
 
 import fcntl
@@ -32,7 +32,7 @@ from croncord.raft.tail import GENERATION_BYTES, DamagedTail, Tail
 from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, is_full, next_step
 
 MAP_BYTES: Final = 16 * 1024**3
-"""Upper bound of the journal's size; the file is sparse and grows as needed."""
+"""Maximum size of the journal. The file is sparse and grows as needed."""
 
 QUIET_SECONDS: Final = 1.0
 """The tail is folded when nothing was written for this long."""
@@ -40,15 +40,15 @@ QUIET_SECONDS: Final = 1.0
 _FORMAT: Final = b"croncord-journal-2"
 _FORMAT_WITHOUT_TAIL: Final = b"croncord-journal-1"
 _LEVEL_MARK: Final = b", level "
-"""Follows the format when the cluster has left level 1. A release that does not know the level says at its
-start that it cannot read this, instead of ending at the first entry that it does not understand."""
+"""Appended to the format name above feature level 1, so that an older release fails at startup
+instead of at the first entry that it cannot decode."""
 _ROLLED_BACK: Final = b"rolled_back"
 _KEY: Final = struct.Struct(">Q")
 _HEAD: Final = struct.Struct("<QI")
-"""Before an entry's bytes: term, CRC."""
+"""Entry header: term, CRC."""
 _CRC: Final = struct.Struct("<I")
 _META: Final = struct.Struct("<QQ?QI")
-"""Before the vote's name: term, commit index, founded, identity, CRC."""
+"""Metadata before the vote's node name: term, commit index, founded, identity, CRC."""
 
 Write = Entry | tuple[int, int]
 """An entry to append, or the first and last index of entries to remove."""
@@ -56,7 +56,7 @@ Write = Entry | tuple[int, int]
 _log = logging.getLogger(__name__)
 _encoder = msgspec.msgpack.Encoder()
 _record_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[list[Any]]])
-"""A record of the tail: term, vote and commit as in LMDB, and writes."""
+"""A tail record: the packed metadata as in LMDB, and the writes."""
 
 _RECOVERY = (
     "Only this node is affected. If the cluster has other nodes, stop this node, move its raft directory away and "
@@ -75,7 +75,7 @@ def _packed_meta(term: int, commit: int, founded: bool, identity: int, vote: byt
 
 
 def publish_directory(directory: Path) -> None:
-    """Make the names in a directory durable."""
+    """Fsync a directory, to make its entries durable."""
     handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(handle)
@@ -84,10 +84,10 @@ def publish_directory(directory: Path) -> None:
 
 
 class LmdbJournal(EntryLog):
-    """The log in a directory.
+    """The Raft log stored in a directory.
 
-    Raises StoreError when another process has it open, when it was written by another version, or
-    when an entry is damaged or missing.
+    Raises StoreError if another process has it open, if its format is unsupported, or if an entry
+    is corrupted or missing.
     """
 
     def __init__(
@@ -161,7 +161,7 @@ class LmdbJournal(EntryLog):
             raise
 
     def _load_format(self, stored: bytes | None) -> bytes | None:
-        """Take the level out of the format's name. Raises StoreError when this release is too old."""
+        """Parse the format and feature level. Raises StoreError if this release is too old."""
         if stored is None:
             return None
         known, _, level = stored.partition(_LEVEL_MARK)
@@ -192,7 +192,7 @@ class LmdbJournal(EntryLog):
         return tail
 
     def _replay(self, generation: bytes) -> None:
-        """Take what was synced after the last transaction."""
+        """Replay the tail records that were synced after the last LMDB transaction."""
         try:
             for record in self._tail.read(generation):
                 meta, writes = _record_decoder.decode(record)
@@ -246,31 +246,29 @@ class LmdbJournal(EntryLog):
         )
 
     def store_entry(self, entry: Entry) -> None:
-        """Buffer an appended entry."""
         self._writes.append(entry)
 
     def store_removal(self, first: int, last: int) -> None:
-        """Buffer a removal; it is applied in order with the entries around it."""
+        """Buffer a removal, which is applied in order with the other writes."""
         self._writes.append((first, last))
 
     def store_meta(self) -> None:
-        """Buffer the meta record."""
         self._meta_dirty = True
 
     def store_marks(self) -> None:
-        """Write the format's name anew, with the level in it, and what else the tail does not hold."""
+        """Fold now, because only LMDB stores the feature level and `rolled_back`."""
         self._fold_or_fail()
 
     def sync(self) -> None:
-        """Make everything so far durable, and fold the tail when there is time for it."""
+        """Make all buffered changes durable, and fold the tail if it is idle."""
         super().sync()
         if self._unfolded and time.monotonic() - self._written_at > QUIET_SECONDS:
             self._fold_or_fail()
 
     def write(self) -> None:
-        """Write everything buffered in one synced record or, when it has no room, transaction.
+        """Write the buffer as one tail record, or as an LMDB transaction if the tail is full.
 
-        Raises StoreError when the disk refuses and patience has ended.
+        Raises StoreError if the write fails and is no longer retried.
         """
         writes, self._writes = self._writes, []
         record = _encoder.encode((self._packed_meta(), writes))
@@ -280,7 +278,7 @@ class LmdbJournal(EntryLog):
         try:
             fits = self._tail.append(record)
         except OSError as error:
-            # What a failed flush has left in the file is not known: its records are made void.
+            # The file's content is unknown after a failed flush. Folding invalidates its records.
             _log.warning(
                 "cannot append new Raft journal entries to the file 'tail'; writing them to the journal's main database instead: %s",
                 error,
@@ -297,7 +295,7 @@ class LmdbJournal(EntryLog):
             raise
 
     def _fold(self) -> None:
-        """Move what the tail holds, and what was to be written, into LMDB."""
+        """Move the tail's records and the pending writes into LMDB."""
         generation = os.urandom(GENERATION_BYTES)
         while True:
             try:
@@ -369,7 +367,7 @@ class LmdbJournal(EntryLog):
         """Sync what is buffered and release the directory."""
         try:
             if self._failure is None:
-                # The commit index is written along: it spares the next start.
+                # Also write the commit index, which saves work at the next start.
                 self.dirty = self.dirty or self._meta_dirty
                 super().sync()
                 if self._unfolded:

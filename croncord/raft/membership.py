@@ -1,8 +1,8 @@
-"""What a person does to a node's membership while the node is stopped.
+"""Offline inspection and repair of a stopped node's Raft membership.
 
-When a majority of the disks is gone for good, no vote can ever succeed again, and no program may
-decide on its own to go on without them: entries that only the lost nodes held may have been
-confirmed. `stand_alone` lets a person decide that for one surviving node.
+If a majority of the disks is permanently lost, no election can succeed. CronCord must not continue
+automatically, because entries stored only on the lost nodes may have been confirmed. `stand_alone`
+lets an operator make that decision for one surviving node.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,10 +25,10 @@ from croncord.state.roster import disk_name
 
 
 def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:
-    """Return the voters, with addresses, as a stopped node's disk has them.
+    """Return the voters and their addresses from a stopped node's data directory.
 
-    Raises StoreError when the node runs or its disk is damaged, ConfigError when there is no
-    journal or `name` is no voter.
+    Raises StoreError if the node is running or its data is corrupted, and ConfigError if there is
+    no journal or `name` is not a voter.
     """
     with _journal(data_dir) as journal:
         voters = _voters(data_dir, journal)
@@ -38,18 +38,18 @@ def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:
 
 
 def last_entry(data_dir: Path) -> tuple[int, int]:
-    """Return index and term of the last entry on a stopped node's disk, to compare survivors.
+    """Return the index and term of a stopped node's last entry, to compare survivors.
 
-    Raises as `voters_of`.
+    Raises the same errors as `voters_of`.
     """
     with _journal(data_dir) as journal:
         return journal.last_index, journal.entries[-1][2] if journal.entries else 0
 
 
 def owner_of(data_dir: Path) -> str:
-    """Return the name of the node whose disk this is, as the cluster agreed on it; empty if unknown.
+    """Return the committed name of the node that owns this data directory, or "" if unknown.
 
-    Raises StoreError when the node runs or its disk is damaged.
+    Raises StoreError if the node is running or its data is corrupted.
     """
     with _journal(data_dir) as journal:
         disk = disk_name(journal.identity)
@@ -111,12 +111,14 @@ def _voters(data_dir: Path, journal: LmdbJournal) -> dict[str, str]:
 
 
 def stand_alone(data_dir: Path, name: str) -> tuple[str, ...]:
-    """Make a stopped node the only voter of its group; returns the names of the others.
+    """Make a stopped node the only voter, and return the names of the removed voters.
 
-    For the day when a majority is lost for good. What this node's journal holds becomes agreed,
-    whether it was confirmed to anybody or not; what only the others held is lost. The other nodes
-    must never start again with their old disks: move their raft directories away and let them
-    join. Raises ConfigError when the node is no voter, StoreError when it runs or is damaged.
+    Use this after a permanent loss of quorum. All entries in this node's journal become committed,
+    even unconfirmed ones, and entries that only other nodes had are lost. The other nodes must
+    never restart with their old data: move their raft directories away and let them rejoin.
+
+    Raises ConfigError if the node is not a voter, and StoreError if it is running or its data is
+    corrupted.
     """
     with _journal(data_dir) as journal:
         voters = _voters(data_dir, journal)

@@ -17,7 +17,7 @@ def stall_transfers(count: int) -> Family:
 
 
 def storage_figures(log: EntryLog, snapshots: SnapshotFiles) -> Iterator[Family]:
-    """Yield the metrics of journal and snapshots; called on the loop's thread while the engine's thread writes."""
+    """Yield journal and snapshot metrics. Runs on the event loop while the engine writes."""
     yield log.sync_seconds.family(
         "croncord_journal_sync_duration_seconds",
         "Time in seconds to sync Raft journal entries to disk",

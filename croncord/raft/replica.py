@@ -1,8 +1,8 @@
-"""This node's copy of the agreed state in a group of nodes (`port.Replica`).
+"""The Raft implementation of `Replica`: this node's copy of the replicated state.
 
-The engine runs on a thread of its own. What it commits is handed to the event loop in batches and
-applied there, a few tens of milliseconds at a time, so the loop stays responsive and the state is
-only ever touched on the loop's thread.
+The engine runs on its own thread and passes committed entries to the event loop in batches. They
+are applied in slices of a few tens of milliseconds, so the loop stays responsive and only its
+thread accesses the state.
 """
 
 import asyncio
@@ -48,10 +48,10 @@ from croncord.tls.node_certificate import NodeTls
 _log = logging.getLogger(__name__)
 
 APPLY_SECONDS: Final = 0.03
-"""How long entries are applied before the loop gets a turn."""
+"""Time spent applying entries before yielding to the event loop."""
 SNAPSHOT_BYTES: Final = 32 * 1024 * 1024
 DIGEST_SECONDS: Final = 1.0
-"""How often, at most, the leader announces the digest of its state."""
+"""Minimum interval between the leader's state digest announcements."""
 _READ_ATTEMPT_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.05
 
@@ -59,17 +59,17 @@ StatusListener = Callable[[ReplicaStatus], None]
 
 
 class RaftReplica:
-    """One member of the group.
+    """One member of the Raft group. Raises ConfigError for unsafe settings.
 
-    `members` names the voters the group is founded with, this node included, with their Raft
-    addresses; once a node has a journal, the journal knows better. Without this node's own name
-    they are nodes of an existing group that this one joins: as a voter or observer, or, with
-    "auto", as a voter while there are fewer than five. `advertise` is where others reach this node,
-    if not where it listens. `on_failure` is called once, on the loop, when this node had to stop
-    taking part. `before_snapshot` is awaited before the journal may be cut: what listeners made of
-    the commands in it must be on disk by then. `make_room` gives up what is kept for a full disk, and says
-    whether there was anything. `instance` identifies this process, so that the other members can refuse a
-    copy of it. Raises ConfigError for settings that cannot be safe.
+    - `members`: the initial voters and their Raft addresses, including this node. An existing
+      journal takes precedence. If this node is not listed, they are nodes of a group to join.
+    - `joins_as`: voter, observer, or "auto" (a voter while there are fewer than five).
+    - `advertise`: the address that other nodes connect to, if it differs from `listen`.
+    - `on_failure`: called once, on the event loop, if this node must stop participating.
+    - `before_snapshot`: awaited before the journal is compacted. Data that listeners derived from
+      its commands must be on disk when it returns.
+    - `make_room`: releases the emergency disk reserve and returns whether there was any.
+    - `instance`: identifies this process, so that other members can reject a duplicate.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class RaftReplica:
             instance=instance,
         )
 
-    # -- port.Replica ------------------------------------------------------------------------
+    # The `Replica` interface
 
     @property
     def state(self) -> ClusterState:
@@ -139,11 +139,9 @@ class RaftReplica:
         return self._applier.state
 
     def status(self) -> ReplicaStatus:
-        """Return roles and indexes as this node knows them."""
         return self._engine.status(self._applier.applied_index)
 
     def figures(self) -> Iterable[Family]:
-        """Return the metrics of the consensus layer."""
         return self._engine.figures()
 
     def watch_event_loop(self) -> None:
@@ -151,13 +149,13 @@ class RaftReplica:
         self._engine.loop_watch.is_enabled = True
 
     def is_working(self, within_seconds: float) -> bool:
-        """Whether the consensus thread lives and has gone round within the last seconds."""
+        """Check that the consensus thread is alive and has ticked within that time."""
         return self._engine.is_working(within_seconds)
 
     async def start(self) -> None:
-        """Open the journal, restore the state as it was agreed before, begin to take part.
+        """Open the journal, restore the committed state and start participating.
 
-        Raises StoreError when the disk is damaged, ConfigError when the address is taken.
+        Raises StoreError if the data is corrupted, and ConfigError if the address is in use.
         """
         await self._engine.start(
             self._drain,
@@ -171,7 +169,7 @@ class RaftReplica:
         await self._applier.reach(self._engine.recovered_index)
 
     async def stop(self) -> None:
-        """Stop taking part; the journal is durable when this returns."""
+        """Stop participating. The journal is durable when this returns."""
         if self._snapshot_task is not None:
             self._snapshot_task.cancel()
             await asyncio.gather(self._snapshot_task, return_exceptions=True)
@@ -186,13 +184,13 @@ class RaftReplica:
         request_id: bytes | None = None,
         own_term: int = 0,
     ) -> Outcome:
-        """Have the command agreed and applied, also on this node, and return its outcome.
+        """Commit the command, wait until this node has applied it, and return its outcome.
 
-        The same `request_id` (16 bytes) is applied once, however often it is proposed, and gives
-        the first outcome.
-        Raises NeedsUpgrade when the cluster's level does not know what the command holds, LeaderChanged when
-        it was not agreed in `own_term` and never will be, NoLeader when it surely was not sent,
-        OutcomeUnknown when it may yet be applied.
+        A `request_id` (16 bytes) is applied only once, and repeats return the first outcome.
+
+        Raises NeedsUpgrade if the cluster feature level does not support the command, LeaderChanged
+        if it was not committed in `own_term` and never will be, NoLeader if it was certainly not
+        sent, and OutcomeUnknown if it may still be applied.
         """
         self._check_running()
         check_level(self.state, command)
@@ -223,7 +221,7 @@ class RaftReplica:
             self._engine.forget(proposal)
 
     def _look_after_dropped(self, future: asyncio.Future[Outcome]) -> None:
-        """Wait until all is applied that an earlier term left: then it is there or never will be."""
+        """Fail a dropped proposal if it is still unapplied after all entries of earlier terms."""
         looking = asyncio.ensure_future(self.barrier())
         self._looking.add(looking)
 
@@ -241,11 +239,11 @@ class RaftReplica:
         return self._applier.applied_variant(request_id)
 
     def own_term(self) -> int:
-        """Return the term that this node leads in if its state is enough to decide from, else 0."""
+        """Return the term if this node is the leader and its state is current, otherwise 0."""
         return self._engine.own_term(self._applier.applied_index) if self._failure is None else 0
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:
-        """Wait until this node has applied all that was committed when this was called.
+        """Wait until this node has applied all entries committed before the call.
 
         Raises NoLeader.
         """
@@ -268,31 +266,31 @@ class RaftReplica:
         return None
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
-        """Call the listener for each applied command from now on; returns how to stop that."""
+        """Call the listener for each applied command. Returns an unsubscribe function."""
         return self._applier.subscribe(listener)
 
     def on_restored(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call the listener when a snapshot took the state's place; returns how to stop that."""
+        """Call the listener after each snapshot restore. Returns an unsubscribe function."""
         return self._applier.on_restored(listener)
 
     def agree_along(self, what_follows: WhatFollows) -> None:
-        """Have what follows from a request for a run agreed together with it."""
+        """Set the function whose follow-up commands are committed together with a run request."""
         self._what_follows = what_follows
 
     def answering(self) -> frozenset[str]:
-        """As leader, return the members that answered just now, this node included."""
+        """Return the leader and the members that responded recently. Empty on other nodes."""
         return self._engine.answering()
 
     def on_status_change(self, listener: StatusListener) -> Callable[[], None]:
-        """Call the listener when role, leader, term or quorum change; returns how to stop."""
+        """Report role, leader, term and quorum changes. Returns an unsubscribe function."""
         self._status_listeners.append(listener)
         return lambda: self._status_listeners.remove(listener)
 
     async def remove_member(self, name: str, *, timeout_seconds: float = 10.0) -> None:
-        """Take a voter out of the group, this node or another.
+        """Remove a voter, which may be this node, from the group.
 
-        Raises NotReady when that was not agreed in time, for instance because the nodes that
-        remain would be no majority.
+        Raises NotReady if the change is not committed in time, for example because the remaining
+        nodes would have no quorum.
         """
         try:
             async with asyncio.timeout(timeout_seconds):
@@ -307,17 +305,16 @@ class RaftReplica:
             ) from None
 
     def hint_address(self, name: str, address: str) -> None:
-        """Tell where a node may be reached that is not where it was agreed to be.
+        """Suggest an address for a node that is not at its committed address.
 
-        A wrong hint is harmless: who answers there has to prove that it is that node.
+        A wrong hint is harmless, because the peer must authenticate as that node.
         """
         self._engine.hint_address(name, address)
 
     async def transfer_leadership(self, *, timeout_seconds: float = 5.0) -> None:
-        """Give leadership to another node and return when this one no longer leads.
+        """Transfer leadership, and return when this node is no longer the leader.
 
-        Does nothing on a node that does not lead or is alone. Raises NotReady when nobody could
-        take over in time.
+        Does nothing on a follower or the only voter. Raises NotReady if no node takes over in time.
         """
         try:
             async with asyncio.timeout(timeout_seconds):
@@ -342,14 +339,14 @@ class RaftReplica:
         node = next((it.node for it in following if isinstance(it, ClaimRuns)), "")
         return Sequel(entries, own + 1, node) if entries else None
 
-    # -- from the engine ---------------------------------------------------------------------
+    # Callbacks from the engine
 
     def _complete(self, entry: bytes, command: TriggerRun) -> None:
-        """Let a request that another node forwarded go on, with what follows from it."""
+        """Submit a run request forwarded by another node, with its follow-up commands."""
         self._engine.submit_forwarded(entry, self._sequel_of(command))
 
     def _drain(self) -> None:
-        """Apply what the engine has committed, for a slice of time."""
+        """Apply committed entries for one time slice."""
         deadline = time.monotonic() + APPLY_SECONDS
         try:
             for item in self._engine.handed():
@@ -372,7 +369,7 @@ class RaftReplica:
         self._tell_who_is_in()
 
     def _tell_who_is_in(self) -> None:
-        """Let the voters and the connections follow the agreed state."""
+        """Pass membership changes in the replicated state to the engine."""
         nodes, removed = self.state.nodes, self.state.removed
         told = (nodes.digest, removed.digest, self.state.level)
         if told != self._told and self.state.cluster_id:
@@ -397,9 +394,9 @@ class RaftReplica:
             self._fail(error)
 
     def take_snapshot(self) -> None:
-        """Begin to write the present state to disk, so that the journal can be cut."""
+        """Start writing a snapshot of the current state, so that the journal can be compacted."""
         if self._snapshot_task is not None:
-            return  # one waits already
+            return  # one is already pending
         self._snapshot_index, self._snapshot_bytes = self._applier.applied_index, 0
         snapshot = self._snapshot(self._applier.applied_index, self._applier.capture())
         self._snapshot_task = asyncio.get_running_loop().create_task(snapshot)
@@ -420,11 +417,11 @@ class RaftReplica:
             try:
                 listener(status)
             except Exception:  # noqa: BLE001 - the fallback is named below
-                # A listener only watches; the others still need to know.
+                # A failing listener must not keep the others from being notified.
                 _log.exception("a status listener failed")
 
     def _fail(self, error: CronCordError) -> None:
-        """Stop the engine, because this node must not go on, and tell the owner."""
+        """Stop the engine after a fatal error and call `on_failure`."""
         if self._failure is not None:
             return
         self._failure = error

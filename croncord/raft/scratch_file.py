@@ -30,7 +30,7 @@ def _slot_bytes(length: int) -> int:
 
 
 class _SlotFile:
-    """The open file and its unused slots. It is closed when its last `Slot` is gone."""
+    """The open file and its unused slots. It is closed when no `Slot` refers to it."""
 
     def __init__(self, directory: Path) -> None:
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:

@@ -1,9 +1,12 @@
-"""Snapshots as files: written aside, synced, renamed, directory synced; checked when read.
+"""Snapshot files, written atomically and verified when read.
 
-    CCSNAP01 | length of meta | meta (msgpack) | compressed state | SHA-256 of all before
+Layout: `CCSNAP01`, metadata length, metadata (msgpack), compressed state, and the SHA-256 of all
+preceding bytes. A snapshot is written to a temporary file, synced and renamed, and then the
+directory is synced.
 
-Encoding, compressing and checking run on a thread of their own; the engine's thread only polls.
-Nothing forks. The received snapshot becomes the newest one only after it was read back and checked.
+Encoding, compression and verification run on a separate thread, without forking. The engine thread
+only polls. A received snapshot replaces the current one only after it has been read back and
+verified.
 """
 
 import contextlib
@@ -24,7 +27,7 @@ from croncord.raft.journal import publish_directory
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Position of a snapshot: it stands for all entries up to `index`."""
+    """Log position of a snapshot, which covers all entries up to `index`."""
 
     index: int
     term: int
@@ -35,7 +38,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class SnapshotReader(Protocol):
-    """A snapshot being sent; stays readable when a newer one replaces it."""
+    """A snapshot being sent. It stays readable after a newer one replaces it."""
 
     index: int
     digest: bytes
@@ -45,18 +48,18 @@ class SnapshotReader(Protocol):
         """Return up to `size` bytes from `offset`."""
 
     def close(self) -> None:
-        """Release it."""
+        """Release the snapshot."""
 
 
 class SnapshotStore(Protocol):
-    """Keeps the newest snapshot. Called on the engine's thread only; long work is done elsewhere.
+    """Stores the newest snapshot. Called only on the engine thread, and must not block it.
 
-    States are opaque here: the store is given functions that encode and decode them.
+    States are opaque to the store, which is given functions to encode and decode them.
     """
 
     @property
     def is_writing(self) -> bool:
-        """Whether a snapshot is being written, or its end was not polled yet."""
+        """Whether a snapshot is being written, or its completion has not been polled yet."""
 
     @property
     def is_verifying(self) -> bool:
@@ -66,16 +69,16 @@ class SnapshotStore(Protocol):
         """Return the newest snapshot, decoded. Raises StoreError when it is damaged."""
 
     def write(self, meta: SnapshotMeta, encode: Callable[[], Iterable[bytes]]) -> None:
-        """Begin to write a snapshot."""
+        """Start writing a snapshot."""
 
     def poll_written(self) -> int | None:
-        """Return the index of a snapshot whose writing has ended since the last call."""
+        """Return the index of a snapshot that was completed since the last call."""
 
     def open_reader(self) -> SnapshotReader | None:
         """Open the newest snapshot for sending, if there is one."""
 
     def receive(self, index: int, digest: bytes, size: int, offset: int, data: bytes) -> int:
-        """Take a chunk; returns the offset that is wanted next."""
+        """Store a chunk and return the next expected offset."""
 
     def poll_received(self) -> tuple[SnapshotMeta, Any] | None:
         """Return a received snapshot once it is complete and verified."""
@@ -84,7 +87,7 @@ class SnapshotStore(Protocol):
         """Make the received snapshot the newest one, durably."""
 
     def discard_received(self) -> None:
-        """Throw the received snapshot away."""
+        """Delete the received snapshot."""
 
 
 _log = logging.getLogger(__name__)
@@ -97,7 +100,7 @@ _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 
 def write_snapshot(path: Path, meta: SnapshotMeta, state: Iterable[bytes]) -> None:
-    """Write a snapshot beside `path` and move it there once it is on the disk."""
+    """Write a snapshot atomically and durably."""
     aside = path.with_suffix(".new")
     digest = hashlib.sha256()
     with aside.open("wb") as file:
@@ -122,13 +125,13 @@ def _parts(meta: SnapshotMeta, state: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def publish(aside: Path, path: Path) -> None:
-    """Put a finished, synced file in its place, durably."""
+    """Rename a synced file into place and sync the directory."""
     aside.replace(path)
     publish_directory(path.parent)
 
 
 def check_snapshot(path: Path) -> tuple[SnapshotMeta, bytes]:
-    """Check a snapshot as a whole; returns its meta and digest. Raises StoreError when damaged."""
+    """Verify a snapshot and return its metadata and digest. Raises StoreError if corrupted."""
     digest = hashlib.sha256()
     with path.open("rb") as file, _explained(path):
         left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
@@ -153,7 +156,7 @@ def _read_meta(file: BinaryIO) -> SnapshotMeta:
 
 
 def read_snapshot(path: Path, decode: Callable[[Iterable[bytes]], Any]) -> tuple[SnapshotMeta, Any]:
-    """Check a snapshot, then decode it piece by piece. Raises StoreError when it is damaged."""
+    """Verify a snapshot, then decode it incrementally. Raises StoreError if corrupted."""
     check_snapshot(path)
     with path.open("rb") as file, _explained(path):
         meta = _read_meta(file)
@@ -162,7 +165,7 @@ def read_snapshot(path: Path, decode: Callable[[Iterable[bytes]], Any]) -> tuple
 
 
 def _inflated(file: BinaryIO, left: int) -> Iterator[bytes]:
-    """Decompress in bounded pieces: a megabyte of file may stand for fifty of state."""
+    """Decompress in bounded chunks, because the compression ratio can reach 50:1."""
     inflater = zlib.decompressobj()
     while left:
         part = file.read(min(left, _SLICE))
@@ -187,7 +190,7 @@ def _explained(path: Path) -> Iterator[None]:
 
 
 class FileReader:
-    """A snapshot file being sent. The open handle outlives its replacement."""
+    """A snapshot file being sent. The handle stays valid after the file is replaced."""
 
     def __init__(self, path: Path, index: int) -> None:
         self._file = path.open("rb")
@@ -202,12 +205,11 @@ class FileReader:
         return self._file.read(size)
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
 
 class SnapshotFiles:
-    """The snapshot of a data directory, as the engine needs it (`SnapshotStore`)."""
+    """The `SnapshotStore` of a data directory."""
 
     def __init__(self, directory: Path, decode: Callable[[Iterable[bytes]], Any]) -> None:
         self._path = directory / "snapshot"
@@ -222,7 +224,7 @@ class SnapshotFiles:
 
     @property
     def is_writing(self) -> bool:
-        """Whether a snapshot is being written, or its end was not polled yet."""
+        """Whether a snapshot is being written, or its completion has not been polled yet."""
         return self._worker is not None
 
     @property
@@ -231,14 +233,14 @@ class SnapshotFiles:
         return self._verifier is not None
 
     def written_at(self) -> float | None:
-        """Return when the newest snapshot came to this disk, in seconds since 1970."""
+        """Return the Unix time at which the newest snapshot was written to this disk."""
         try:
             return self._path.stat().st_mtime
         except FileNotFoundError:
             return None
 
     def load(self) -> tuple[SnapshotMeta, Any] | None:
-        """Return the newest snapshot, decoded; half-written files of an earlier life are removed."""
+        """Return the newest snapshot, decoded. Removes partial files from before a restart."""
         for leftover in (self._path.with_suffix(".new"), self._incoming):
             leftover.unlink(missing_ok=True)
         if not self._path.exists():
@@ -248,14 +250,14 @@ class SnapshotFiles:
         return meta, state
 
     def write(self, meta: SnapshotMeta, encode: Callable[[], Iterable[bytes]]) -> None:
-        """Encode and write on a thread."""
+        """Encode and write the snapshot on a separate thread."""
 
         def work() -> None:
             try:
                 write_snapshot(self._path, meta, encode())
             except Exception:  # noqa: BLE001 - the fallback is named below
-                # The old snapshot and all entries behind it are still there; the next one is due
-                # soon, so the failure is only reported.
+                # The old snapshot and all later entries still exist, and another snapshot is due
+                # soon, so only log the failure.
                 _log.exception("could not write the Raft snapshot at entry %d", meta.index)
             else:
                 self._written = meta.index
@@ -264,7 +266,6 @@ class SnapshotFiles:
         self._worker.start()
 
     def poll_written(self) -> int | None:
-        """Return the index of a snapshot that is on the disk since the last call."""
         if self._worker is None or self._worker.is_alive():
             return None
         self._worker.join()
@@ -275,13 +276,11 @@ class SnapshotFiles:
         return written
 
     def open_reader(self) -> FileReader | None:
-        """Open the newest snapshot for sending."""
         if not self._index or self._worker is not None:
             return None
         return FileReader(self._path, self._index)
 
     def receive(self, index: int, digest: bytes, size: int, offset: int, data: bytes) -> int:
-        """Append a chunk to the incoming file."""
         if self._receiving is None or self._receiving[:2] != (index, digest):
             if offset != 0:
                 return 0
@@ -307,11 +306,10 @@ class SnapshotFiles:
                 raise ValueError("its checksum differs from the one that the leader announced")  # noqa: TRY301
             self._verified = read_snapshot(self._incoming, self._decode)
         except (OSError, ValueError, StoreError) as error:
-            # The leader sends it again when we ask for its start.
+            # The leader resends it when this node requests offset 0.
             _log.error("rejected a Raft snapshot from the leader: %s", error)
 
     def poll_received(self) -> tuple[SnapshotMeta, Any] | None:
-        """Return a received snapshot once it is checked."""
         if self._verifier is None or self._verifier.is_alive():
             return None
         self._verifier.join()
@@ -320,13 +318,11 @@ class SnapshotFiles:
         return verified
 
     def publish_received(self) -> None:
-        """Make the received snapshot the newest one."""
         publish(self._incoming, self._path)
         with self._path.open("rb") as file:
             self._index = _read_meta(file).index
 
     def discard_received(self) -> None:
-        """Throw away what was received so far."""
         if self._receiving is not None:
             self._receiving[2].close()
             self._receiving = None
@@ -334,7 +330,7 @@ class SnapshotFiles:
             self._incoming.unlink()
 
     def close(self) -> None:
-        """Wait for what is being written."""
+        """Wait for the background threads and close the incoming file."""
         for thread in (self._worker, self._verifier):
             if thread is not None:
                 thread.join()

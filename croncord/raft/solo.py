@@ -1,7 +1,7 @@
-"""A cluster of one: the same promises without a network (`port.Replica`).
+"""Single-node `Replica` with the same guarantees and no network.
 
-Without a directory everything is in memory, for tests and demos. With one it uses the journal and
-the snapshot files of the group replica, in the same form, so a cluster can grow from one node.
+Without a directory, it keeps everything in memory, for tests and demos. With one, it uses the same
+journal and snapshot formats as `RaftReplica`, so the cluster can grow later.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ StatusListener = Callable[[ReplicaStatus], None]
 
 
 class SoloReplica:
-    """Decides alone, durably when it has a directory."""
+    """A replica that commits on its own, durably if it has a directory."""
 
     def __init__(self, name: str, data_dir: Path | None = None) -> None:
         self._name = name
@@ -56,7 +56,6 @@ class SoloReplica:
         return self._applier.state
 
     def status(self) -> ReplicaStatus:
-        """Return what is known, which is everything."""
         return ReplicaStatus(
             name=self._name,
             role="leader" if self._running else "follower",
@@ -71,7 +70,7 @@ class SoloReplica:
         )
 
     async def start(self) -> None:
-        """Open the journal and apply what it holds. Raises StoreError."""
+        """Open the journal and apply its entries. Raises StoreError."""
         if self._directory is not None:
             await asyncio.to_thread(self._open, self._directory)
         if not self._log.entries:
@@ -165,7 +164,7 @@ class SoloReplica:
             self._log.add(entry, self._log.last_index + 1, self._log.term)
 
     async def _write(self) -> None:
-        """Write what is queued, one sync for all of it, then apply it; until nothing is left."""
+        """Write queued entries in batches, with one sync each, and apply them."""
         try:
             while self._queue:
                 self._append()
@@ -218,33 +217,35 @@ class SoloReplica:
         return self._applier.applied_variant(request_id)
 
     def own_term(self) -> int:
-        """Return the term of this life: nobody else ever leads."""
+        """Return the current term, or 0 while stopped or writing.
+
+        This node is always the leader.
+        """
         return self._log.term if self._running and self._writer is None else 0
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:  # noqa: ARG002 - the port's
-        """Wait for what is being written: everything confirmed is applied already."""
+        """Wait for pending writes. All confirmed entries are already applied."""
         if self._writer is not None:
             await asyncio.shield(self._writer)
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
-        """Call the listener for each applied command from now on; returns how to stop that."""
+        """Call the listener for each applied command. Returns an unsubscribe function."""
         return self._applier.subscribe(listener)
 
     def on_restored(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call the listener when a snapshot took the state's place; returns how to stop that."""
+        """Call the listener after each snapshot restore. Returns an unsubscribe function."""
         return self._applier.on_restored(listener)
 
     def agree_along(self, what_follows: WhatFollows) -> None:
-        """Do nothing: a round costs little here."""
+        """Do nothing, because an extra commit is cheap without a network."""
 
     def answering(self) -> frozenset[str]:
-        """Return this node."""
         return frozenset({self._name})
 
     def on_status_change(self, listener: StatusListener) -> Callable[[], None]:
-        """Call the listener when this node has started; returns how to stop that."""
+        """Call the listener when this node has started. Returns an unsubscribe function."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     async def transfer_leadership(self, *, timeout_seconds: float = 5.0) -> None:
-        """Do nothing: there is nobody to give it to."""
+        """Do nothing, because there is no other node."""

@@ -1,15 +1,13 @@
-"""The newest part of the journal: records appended to a file of fixed size, one flush for each.
+"""The journal's write-ahead file: records appended to a preallocated file, one flush each.
 
-A transaction of LMDB flushes the disk twice, first its pages, then its root; a record here takes
-one flush, and because the file was written in full when it was made, the file system has no space
-to allocate and nothing of its own to write. The journal folds the records into LMDB when the file
-is full or when it has been quiet for a while, and the file starts again under the next generation.
+An LMDB transaction needs two flushes (pages, then root). A record here needs one, and preallocation
+avoids file system metadata writes. When the file is full or idle, the journal folds the records
+into LMDB and the file restarts with a new generation.
 
-A record counts as a whole or not at all: its checksum covers generation, sequence number and bytes.
-The first one that does not fit in ends the tail, as a write that a crash interrupted looks like
-that, and nobody was told that it succeeded. But a later record exists only if the flush of this
-one returned: then this one is damaged, and the node must say so. Each record begins in a sector of
-its own, so that writing it changes no sector of an earlier one.
+Records are atomic: the checksum covers the generation, sequence number and payload. The first
+invalid record ends the tail, since it may be an unacknowledged write that a crash interrupted. If a
+valid later record exists, the invalid one had been flushed, so it is corrupted and must be
+reported. Each record starts in a new sector, so that writing it never touches an earlier record.
 """
 
 import errno
@@ -25,13 +23,13 @@ from croncord.storage.disk_reserve import overwrite_in_place
 TAIL_BYTES: Final = 4 * 1024 * 1024
 _SECTOR: Final = 512
 GENERATION_BYTES: Final = 8
-"""Random, so that no command can hold bytes that pass for a record."""
+"""The generation is random, so that no command can contain bytes that parse as a record."""
 _HEAD: Final = struct.Struct("<8sIII")
 """Generation, sequence number, length, CRC."""
 
 
 class DamagedTail(Exception):
-    """A record that was flushed is not there as it was written."""
+    """A flushed record is corrupted."""
 
 
 def _crc(generation: bytes, sequence: int, payload: bytes) -> int:
@@ -39,7 +37,7 @@ def _crc(generation: bytes, sequence: int, payload: bytes) -> int:
 
 
 class Tail:
-    """The file. Raises OSError when it cannot be made or written."""
+    """The tail file. Raises OSError if it cannot be created or written."""
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -52,7 +50,7 @@ class Tail:
             os.fsync(self._file)
 
     def read(self, generation: bytes) -> Iterator[bytes]:
-        """Give the records of a generation in order. Raises DamagedTail."""
+        """Yield the records of a generation in order. Raises DamagedTail."""
         data = os.pread(self._file, TAIL_BYTES, 0)
         self.restart(generation)
         while (payload := self._record(data, self._end, self._sequence)) is not None:
@@ -64,7 +62,7 @@ class Tail:
                 raise DamagedTail(f"record {self._sequence} is invalid")
 
     def _record(self, data: bytes, start: int, sequence: int) -> bytes | None:
-        """Return the record at a position, unless it is another one or incomplete."""
+        """Return the payload at `start`, or None unless it is the expected, complete record."""
         if start + _HEAD.size > TAIL_BYTES:
             return None
         generation, number, length, crc = _HEAD.unpack_from(data, start)
@@ -79,7 +77,7 @@ class Tail:
         self._end += -(-(_HEAD.size + length) // _SECTOR) * _SECTOR
 
     def append(self, payload: bytes) -> bool:
-        """Write and flush a record; False, and nothing done, when it has no room."""
+        """Write and flush a record. Returns False, without writing, if it does not fit."""
         if self._end + _HEAD.size + len(payload) > TAIL_BYTES:
             return False
         crc = _crc(self._generation, self._sequence, payload)
@@ -92,9 +90,8 @@ class Tail:
         return True
 
     def restart(self, generation: bytes) -> None:
-        """Begin again at the start; the records of other generations are void."""
+        """Rewind to the start with a new generation, which invalidates all earlier records."""
         self._generation, self._sequence, self._end = generation, 0, 0
 
     def close(self) -> None:
-        """Release the file."""
         os.close(self._file)

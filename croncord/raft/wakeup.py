@@ -1,4 +1,4 @@
-"""Wakes a thread that waits in a poller, from any other thread."""
+"""Wakes a thread that is blocked in a poller, from any other thread."""
 
 import contextlib
 import socket
@@ -8,7 +8,7 @@ _RINGS_READ: Final = 4096
 
 
 class Bell:
-    """A pair of sockets: one end in the poller, the other one for whoever has work."""
+    """A wakeup socket pair: the poller watches one end, and other threads write to the other."""
 
     def __init__(self) -> None:
         self._heard, self._rope = socket.socketpair()
@@ -17,26 +17,27 @@ class Bell:
         self._rings = False
 
     def fileno(self) -> int:
-        """Return what the poller watches."""
         return self._heard.fileno()
 
     def ring(self) -> None:
-        """Wake the thread, after its work was put where it looks. From any thread, also too late."""
+        """Wake the thread after queuing its work. Safe from any thread, even after `close`."""
         if not self._rings:
             self._rings = True
-            with contextlib.suppress(OSError):  # full: it is awake anyway; closed: it has ended
+            with contextlib.suppress(
+                OSError
+            ):  # if full, the thread is awake; if closed, it has exited
                 self._rope.send(b"r")
 
     def silence(self) -> None:
-        """Stop ringing, before the thread looks for work.
+        """Clear the wakeup. Call this before the thread checks for work.
 
-        In this order: a ring that is read and still counts as ringing would be the last one.
+        The socket is drained before the flag is reset. In the other order, the flag could stay set
+        with no byte pending, which would suppress all later wakeups.
         """
         with contextlib.suppress(BlockingIOError):
             self._heard.recv(_RINGS_READ)
         self._rings = False
 
     def close(self) -> None:
-        """Take it down."""
         self._heard.close()
         self._rope.close()

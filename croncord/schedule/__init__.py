@@ -1,7 +1,7 @@
-"""When jobs are due: schedule expressions, time zones and the rule for clock changes.
+"""Schedule expressions, time zones and daylight saving time (DST) handling.
 
-`next_times` answers a question; `compile_schedule` and `compile_all` give a Schedule to keep.
-`croncord.schedule.rules` tells what each clock-change policy does.
+`next_times` answers a one-off query. `compile_schedule` and `compile_all` return a reusable
+Schedule. `croncord.schedule.rules` describes the clock-change policies.
 """
 
 from croncord.schedule.changes import ClockChange, clock_changes

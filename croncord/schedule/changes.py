@@ -1,4 +1,4 @@
-"""Which clock changes touch a schedule, and what becomes of the runs, in plain sentences."""
+"""Finds the clock changes (DST) that affect a schedule, and describes their effect on runs."""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -11,20 +11,20 @@ _HOUR = 3600
 
 
 class ClockChange(NamedTuple):
-    """A change of the clocks at which `schedule` has matching wall times."""
+    """A clock change that skips or repeats wall times that a schedule matches."""
 
     instant: datetime
-    """When the clocks change, UTC."""
+    """Time of the change, in UTC."""
     reason: Literal["dst_gap", "dst_repeat"]
-    """Whether the wall times are skipped or happen twice; the ledger's word for it."""
+    """Whether the wall times are skipped or repeated, as named in run records."""
     zone: Zone
     walls: tuple[datetime, ...]
-    """The wall times concerned, naive, in order."""
+    """The affected wall times, naive and in order."""
     runs: int
-    """How often each runs: 0 or 1 if skipped (together, at `instant`), 1 or 2 if repeated."""
+    """Runs per wall time: 0 or 1 if skipped (one combined run at `instant`), 1 or 2 if repeated."""
 
     def sentence(self) -> str:
-        """Say what happens, for a person."""
+        """Return a user-facing description of the change and its effect."""
         first, last = self.walls[0], self.walls[-1]
         many = len(self.walls) > 1
         span = _clock(first)
@@ -58,10 +58,10 @@ class ClockChange(NamedTuple):
 
 
 def clock_changes(schedule: Schedule, after: datetime, until: datetime) -> list[ClockChange]:
-    """Return the clock changes in (`after`, `until`] that touch `schedule`, in order.
+    """Return the clock changes in (`after`, `until`] that affect `schedule`, in order.
 
-    A schedule that keeps its rhythm through a change of whole hours (every five minutes all day
-    long) is not touched. Raises ScheduleError if an instant is naive.
+    A schedule that keeps its interval through a whole-hour change, such as every five minutes all
+    day, is not affected. Raises ScheduleError for a naive datetime.
     """
     if isinstance(schedule, UnionSchedule):
         found = [c for m in schedule.members for c in clock_changes(m, after, until)]

@@ -1,4 +1,4 @@
-"""Whether a schedule may be stored: it is understood, and it fires at some time."""
+"""Schedule validation: the expression must parse and must fire at some time."""
 
 from datetime import UTC, datetime
 
@@ -9,14 +9,15 @@ from croncord.schedule.dialect import MONTH_NAMES
 from croncord.schedule.kinds import CronSchedule, to_seconds
 
 LOOK_FROM = datetime(2026, 1, 1, tzinfo=UTC)
-"""Default start of the 40 years in which a schedule must fire; fixed, so all nodes agree."""
+"""Default start of the 40-year period in which a schedule must fire. Fixed, so that all nodes get
+the same result."""
 
 
 def check_schedule(expr: str, tz: str, dst: str = "cron", *, after: datetime = LOOK_FROM) -> None:
-    """Raise ScheduleError if `expr`, `tz` or `dst` is wrong, or nothing is due within 40 years.
+    """Raise ScheduleError for an invalid schedule, or one that is not due within 40 years.
 
-    The error's field is `schedule`, `timezone` or `dst`. `@manual` is fine, and so is an `@at`
-    that has passed.
+    The error's field is `schedule`, `timezone` or `dst`. `@manual` and an `@at` in the past are
+    valid.
     """
     schedule = compile_schedule(expr, tz, dst, anchor=after)
     if not isinstance(schedule, CronSchedule) or schedule.next(after) is not None:

@@ -1,4 +1,4 @@
-"""From the text of a schedule to a Schedule: aliases, @every, @at, @manual and cron fields."""
+"""Schedule compiler for cron expressions, aliases, @every, @at and @manual."""
 
 import contextlib
 import difflib
@@ -43,7 +43,7 @@ _WORDS = (*ALIASES, "@every", "@at", "@manual")
 _UNITS = MappingProxyType({"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1})
 _DURATION = re.compile(r"(?:(\d+)w)?(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?")
 _AROUND = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
-"""Blanks, and the quotes of files and chats."""
+"""Whitespace and quotation marks that can surround a pasted expression."""
 _SPREAD = re.compile(r"(?:^|[\s,])h(?:[(/,\s]|$)", re.IGNORECASE)
 _AT = re.compile(
     r"(\d{4}-\d\d-\d\d)[t ](\d\d:\d\d)(?::(\d\d)(?:\.0+)?)?\s*(z|[+-]\d\d:\d\d)?", re.IGNORECASE
@@ -56,10 +56,10 @@ def is_spread(expr: str) -> bool:
 
 
 def as_typed(expr: str) -> str:
-    """Return an expression that was pasted from a page, a file or a chat as one types it.
+    """Convert a pasted expression to its plain typed form.
 
-    What is understood as it stands is left so. Jobs are stored with the result: releases before this
-    function read it too.
+    A valid expression keeps its spelling. Jobs are stored with the result, which older releases can
+    also parse.
     """
     if len(expr) > MAX_LENGTH:
         return expr
@@ -72,9 +72,9 @@ def as_typed(expr: str) -> str:
 
 
 def normalise(expr: str, hash_key: str = "") -> str:
-    """Return the one spelling of `expr`: aliases and `H` resolved, names as numbers.
+    """Return the canonical form of `expr`: aliases and `H` resolved, names as numbers.
 
-    Raises ScheduleError if it cannot be understood. A normalised text is its own normal form.
+    Idempotent. Raises ScheduleError if `expr` cannot be parsed.
     """
     _check_text(expr)
     # Without H all jobs share one cache entry, whatever their keys.
@@ -158,11 +158,11 @@ def _instant_text(text: str) -> str:
 def compile_schedule(
     expr: str, tz: str, dst: str = "cron", *, anchor: datetime, hash_key: str = ""
 ) -> Schedule:
-    """Return the Schedule that `expr` means in zone `tz` under clock-change policy `dst`.
+    """Compile `expr` for time zone `tz` and DST policy `dst`. Raises ScheduleError.
 
-    `anchor` is where `@every` counts from (the job's creation or start_at, rounded down to the
-    second); other kinds ignore it. `hash_key` feeds `H`, so it must not change over a job's
-    life: its id. Raises ScheduleError; whether it ever fires is `check_schedule`'s question.
+    `anchor` is the start of `@every` (the job's creation time or start_at, rounded down to the
+    second); other kinds ignore it. `hash_key` seeds `H` and must never change for a job, so pass
+    the job ID. Use `check_schedule` to check that the schedule ever fires.
     """
     text = normalise(expr, hash_key)
     if text.startswith("@every"):
@@ -198,10 +198,9 @@ def compile_all(
     anchor: datetime,
     hash_key: str = "",
 ) -> Schedule:
-    """Return the union of several expressions: due when any is, one run per instant.
+    """Compile the union of several expressions, with one run per instant.
 
-    No expression at all is a job that is only started by hand. Arguments and errors are those
-    of `compile_schedule`.
+    An empty list gives a manual schedule. See `compile_schedule` for arguments and errors.
     """
     members = {compile_schedule(e, tz, dst, anchor=anchor, hash_key=hash_key) for e in exprs}
     firing = frozenset(m for m in members if m.fires_by_itself)
@@ -211,10 +210,10 @@ def compile_all(
 
 
 def next_times(expr: str, tz: str, after: datetime, n: int, dst: str = "cron") -> list[datetime]:
-    """Return the first `n` due instants strictly after `after`, as aware UTC datetimes.
+    """Return the first `n` scheduled times strictly after `after`, as aware UTC datetimes.
 
-    Fewer if the schedule ends. `@every` counts from `after`; `H` is drawn for an empty key.
-    Raises ScheduleError if the expression, the zone, the policy or a naive `after` is wrong.
+    Returns fewer if the schedule ends. `@every` counts from `after`, and `H` uses an empty key.
+    Raises ScheduleError for an invalid expression, time zone or policy, or a naive `after`.
     """
     schedule = compile_schedule(expr, tz, dst, anchor=after)
     found: list[datetime] = []

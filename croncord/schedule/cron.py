@@ -1,12 +1,12 @@
-"""A cron expression as bit masks over the wall clock, from croniter's parse.
+"""Cron expressions compiled to bit masks over local (wall clock) time.
 
-This is the only file that knows croniter. It parses and validates; the search for the next time
-is ours, because croniter's own runs jobs twice or loses them around clock changes and is 20 to
-160 times slower. The attributes used here (`expanded`, `expressions`, `nth_weekday_of_month`,
-`nearest_weekday`) are not in its documentation, so tests compare every kind of field with it.
+This is the only module that uses croniter, and only to parse and validate. Its own search for the
+next time duplicates or loses runs around DST changes and is 20 to 160 times slower. The attributes
+used here (`expanded`, `expressions`, `nth_weekday_of_month`, `nearest_weekday`) are undocumented,
+so tests compare every kind of field with croniter.
 
-Wall seconds are counted from 1970-01-01T00:00:00 on the local clock; days likewise. Searches
-look at most 41 calendar years ahead and never beyond 2199.
+Wall seconds and days count from 1970-01-01T00:00:00 local time. Searches cover at most 41 calendar
+years and end in 2199.
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,7 +28,7 @@ _ALL_DAYS, _ALL_MONTHS, _ALL_WEEKDAYS = 0xFFFFFFFE, 0x1FFE, 0x7F
 
 
 class DayRule(NamedTuple):
-    """Which dates match; masks have bit n set for day, month or weekday n (Sunday is 0)."""
+    """The date fields of a cron expression. Bit n is day, month or weekday n (Sunday is 0)."""
 
     days: int
     last_day: bool
@@ -37,18 +37,17 @@ class DayRule(NamedTuple):
     months: int
     weekdays: int
     nth: frozenset[tuple[int, int]]
-    """(weekday, how-manieth in the month); 0 means the last."""
+    """Pairs of (weekday, occurrence in the month); occurrence 0 is the last."""
     both: bool
-    """The day of month and the weekday must both match (a field begins with `*`), else either."""
+    """True if both day of month and weekday must match (a field begins with `*`); otherwise either
+    suffices."""
 
     @property
     def days_restricted(self) -> bool:
-        """Whether the day-of-month field leaves any day out."""
         return self.days != _ALL_DAYS
 
     @property
     def weekdays_restricted(self) -> bool:
-        """Whether the weekday field leaves any day out."""
         return self.weekdays != _ALL_WEEKDAYS
 
     @property
@@ -60,9 +59,9 @@ class DayRule(NamedTuple):
 
 @lru_cache(maxsize=16384)
 def year_mask(rule: DayRule, year: int) -> int:
-    """Days of `year` that match `rule`: bit 0 is 1 January.
+    """Return a mask of the days of `year` that match `rule`; bit 0 is 1 January.
 
-    The cache makes all schedules with the same day fields share one mask per year.
+    The cache lets all schedules with the same day fields share one mask per year.
     """
     mask = 0
     first = start = date(year, 1, 1).toordinal()
@@ -75,7 +74,7 @@ def year_mask(rule: DayRule, year: int) -> int:
 
 
 def _month_mask(rule: DayRule, opens_on: int, length: int) -> int:
-    """Bit d for each matching day d of a month whose 1st is weekday `opens_on`."""
+    """Return a mask with bit d set for each matching day d. `opens_on` is the 1st's weekday."""
     by_day = rule.days | rule.last_day << length
     if rule.nearest:
         by_day |= 1 << _working_day(min(rule.nearest, length), opens_on, length)
@@ -103,14 +102,14 @@ def _working_day(day: int, opens_on: int, length: int) -> int:
 
 
 class CronTable(NamedTuple):
-    """What a cron expression says about the wall clock, ready for searching."""
+    """A compiled cron expression, used to search for the next matching wall time."""
 
     rule: DayRule
     minutes: int
     """Minutes of the day that match, as 1,440 bits."""
     seconds: tuple[int, ...]
     wildcard: bool
-    """The minute or the hour field begins with `*`, which decides the clock-change rule."""
+    """Whether the minute or hour field begins with `*`, which selects the DST rule."""
     every_day: bool
     first: int
     """Second of the day of the first matching time."""
@@ -152,7 +151,7 @@ class CronTable(NamedTuple):
 
 @lru_cache(maxsize=65536)
 def cron_table(canonical: str) -> CronTable:
-    """Compile a canonical cron expression; raise ScheduleError if croniter refuses it."""
+    """Compile a canonical cron expression. Raises ScheduleError if croniter rejects it."""
     try:
         parsed = croniter(canonical, 0, second_at_beginning=True)
     except CroniterError as refused:

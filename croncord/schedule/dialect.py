@@ -1,9 +1,9 @@
-"""The text of a cron expression: which field says what, and one canonical spelling.
+"""Cron syntax: field definitions and conversion to a canonical form.
 
-The canonical spelling is what croniter 7 understands and what schedules are compared by: lower
-case, names as numbers, ranges written out where croniter reads them otherwise than cron does.
-It keeps the first character of each field, because in cron a field that *begins* with `*` has a
-meaning of its own. Canonical text is its own canonical text.
+The canonical form is the input for croniter 7 and is used to compare schedules. It is lower case,
+has numbers for names, and expands the ranges that croniter interprets differently from cron. A
+leading `*` is preserved, because it changes the meaning of a cron field. The conversion is
+idempotent.
 """
 
 import re
@@ -31,15 +31,15 @@ WEEKDAY_NAMES = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday
 
 
 class Field(NamedTuple):
-    """One column of a cron expression and the numbers it may hold."""
+    """A cron field and its range of values."""
 
     name: str
     low: int
     high: int
     spread_high: int
-    """Largest number that a bare `H` picks: 28 for days, so that no month is left out."""
+    """Largest value that a bare `H` picks: 28 for days, so that no month is skipped."""
     names: tuple[str, ...] = ()
-    """Words for the numbers from `low` on."""
+    """Names of the values, starting at `low`."""
 
 
 SECOND = Field("second", 0, 59, 59)
@@ -58,11 +58,10 @@ _LAST = re.compile(r"(?:(sun|mon|tue|wed|thu|fri|sat|\d+)#?l|l(\d+))")
 
 
 def canonical_cron(text: str, hash_key: str) -> str:
-    """Return the canonical form of a 5-field, or 6-field seconds-first, cron expression.
+    """Return the canonical form of a cron expression with 5 fields, or 6 with seconds first.
 
-    Each `H` becomes a number drawn from `hash_key`, another one in each field (Jenkins' idea:
-    jobs spread over the hour by themselves, and stay where they are). Raises ScheduleError that
-    names the field and says what would be right.
+    As in Jenkins, each `H` becomes a stable number hashed from `hash_key` and the field, which
+    spreads jobs over time. Raises a ScheduleError that names the invalid field.
     """
     columns = text.lower().split()
     if len(columns) > 5 and (command := _command(text)):
@@ -80,7 +79,7 @@ def _columns(columns: Sequence[str], hash_key: str) -> str:
 
 
 def _command(text: str) -> str:
-    """Return what follows five good fields and is no field: the command of a crontab's line."""
+    """Return the command if the text is a crontab line: five valid fields, then other text."""
     columns = text.split(maxsplit=5)
     try:
         _columns([column.lower() for column in columns[:5]], "")
@@ -156,10 +155,10 @@ def top(field: Field) -> int:
 
 
 def _range(field: Field, low: int, high: int, step: int) -> str:
-    """Spell a range so that croniter reads it as cron does.
+    """Format a range so that croniter interprets it as cron does.
 
-    croniter takes `a-a` for the whole field, and loses count when a range with a step wraps
-    around (`23-5/2`), so the former becomes `a` and the latter a list.
+    croniter treats `a-a` as the whole field and miscounts a stepped range that wraps around
+    (`23-5/2`), so the first becomes `a` and the second a list.
     """
     if field is WEEKDAY:
         if high == 7 and low != 7 and step == 1:
@@ -267,7 +266,7 @@ _SHAPES = (
 
 
 def _complaint(field: Field, text: str) -> str:
-    """Say what is wrong with a piece that has no known shape."""
+    """Return the error message for a field item with invalid syntax."""
     for shape, why in _SHAPES:
         if shape.fullmatch(text):
             return f"{text!r}: {why}"

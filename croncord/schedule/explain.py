@@ -1,8 +1,8 @@
-"""A schedule expression in English.
+"""English descriptions of schedule expressions.
 
-The words are made from the compiled masks, not from the text, so they say what will happen: a
-weekday list that covers the whole week is "every day", and the two day fields are joined by
-"and also" or by "only if", as cron's own rule for them decides.
+Descriptions come from the compiled masks, so they match the actual behavior. A weekday list that
+covers the whole week is "every day", and cron's rule for the two day fields decides whether they
+are joined by "and also" or "only if".
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,15 +14,14 @@ from croncord.schedule.cron import CronTable, DayRule, cron_table
 from croncord.schedule.dialect import MONTH_NAMES, WEEKDAY_NAMES
 
 _LISTED = 5
-"""Longer lists with even gaps are cut to their first two and their last."""
+"""Longer, evenly spaced lists are shortened to their first two items and the last."""
 _WORKING = [1, 2, 3, 4, 5]
 
 
 def explain(expr: str, hash_key: str = "") -> str:
-    """Return one English sentence for `expr`, without a full stop.
+    """Describe `expr` in one English sentence, without a final period.
 
-    `H` is drawn from `hash_key` as `compile_schedule` draws it. Raises ScheduleError if `expr`
-    cannot be understood.
+    `hash_key` resolves `H` as in `compile_schedule`. Raises ScheduleError for an invalid `expr`.
     """
     text = normalise(expr, hash_key)
     word, _, rest = text.partition(" ")
@@ -38,7 +37,7 @@ def explain(expr: str, hash_key: str = "") -> str:
 
 
 def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = False) -> str:
-    """Return one sentence for the schedule of a job, which may run when its machine has started too."""
+    """Describe all expressions of a job, and its on-boot trigger, in one sentence."""
     told = [explain(expr, hash_key) for expr in schedule if not (on_boot and expr == "@manual")]
     told += ["When its host boots"] if on_boot else []
     first, *more = told
@@ -46,7 +45,7 @@ def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = 
 
 
 def every(seconds: int) -> str:
-    """Say a pace in its largest units: 5400 is "Every 1 hour 30 minutes", 60 "Every minute"."""
+    """Format an interval: 5400 is "Every 1 hour 30 minutes", 60 is "Every minute"."""
     words = []
     for unit, size in (("day", 86400), ("hour", 3600), ("minute", 60), ("second", 1)):
         count, seconds = divmod(seconds, size)
@@ -67,7 +66,7 @@ def _cron(table: CronTable) -> str:
 
 
 def _time(seconds: Sequence[int], minutes: Sequence[int], hours: Sequence[int]) -> tuple[str, bool]:
-    """Return the time of day in words, and whether "every day" should follow."""
+    """Describe the time of day, and return whether "every day" should follow."""
     all_day = len(hours) == 24
     if len(seconds) > 1 and len(seconds) * len(minutes) * len(hours) > _LISTED:
         beats = _rhythm(seconds, 60, "second")
@@ -123,7 +122,7 @@ def _tail(second: int) -> str:
 
 
 def _past(second: int, minutes: Sequence[int]) -> str:
-    """Say minutes past the hour: ":15 and :45"."""
+    """Format minutes past the hour: ":15 and :45"."""
     return _listed([f":{m:02}" + (f":{second:02}" if second else "") for m in minutes], minutes)
 
 
@@ -136,7 +135,7 @@ def _clocks(seconds: Sequence[int], minutes: Sequence[int], hours: Sequence[int]
 
 
 def _rhythm(values: Sequence[int], size: int, unit: str) -> str:
-    """Return "Every 5 minutes" if `values` tick evenly from 0 round the clock, else nothing."""
+    """Return a text like "Every 5 minutes" if `values` divide `size` evenly from 0, else ""."""
     step = size // len(values)
     if len(values) < 2 or list(values) != list(range(0, size, step)):
         return ""
@@ -144,14 +143,14 @@ def _rhythm(values: Sequence[int], size: int, unit: str) -> str:
 
 
 def _days(rule: DayRule) -> str:
-    """Return the date part, or nothing if every date matches."""
+    """Describe the date fields; empty if every date matches."""
     if rule.every_day:
         return ""
     months = [m for m in range(1, 13) if rule.months >> m & 1]
     by_day = _by_day(rule) if rule.days_restricted else ""
     by_weekday = _by_weekday(rule) if rule.weekdays_restricted else ""
     if not rule.both and not (by_day and by_weekday):
-        by_day = by_weekday = ""  # one of them alone lets every date through
+        by_day = by_weekday = ""  # either field matches every date
     if by_day and not by_weekday and rule.days and not (rule.last_day or rule.nearest):
         return _dates(rule, months)
     in_months = "" if len(months) == 12 else f"in {_spans(months, MONTH_NAMES, 1)}"
@@ -219,7 +218,7 @@ def _nths(rule: DayRule) -> str:
 
 
 def _spans(values: Sequence[int], names: Sequence[str], first: int) -> str:
-    """Name `values`; four and more in a row are "March to September"."""
+    """List the names of `values`; four or more in a row become "March to September"."""
     if len(values) > 3 and values[-1] - values[0] == len(values) - 1:
         return f"{names[values[0] - first]} to {names[values[-1] - first]}"
     return _joined([names[v - first] for v in values])
@@ -235,7 +234,7 @@ def _ordinals(days: Sequence[int]) -> str:
 
 
 def _listed(words: Sequence[str], values: Sequence[int] = ()) -> str:
-    """Join `words`; a long list whose `values` rise evenly is cut: 08:00, 10:00 … 18:00."""
+    """Join `words`, shortening a long list with evenly spaced `values`: 08:00, 10:00 … 18:00."""
     gaps = _gaps(values)
     if len(words) > 3 and len(gaps) == 1:
         if gaps == {1}:

@@ -1,4 +1,4 @@
-"""Instants as people write them: with an offset from UTC, or on the clock of a zone."""
+"""Parsing of user-entered times, with a UTC offset or in a given time zone."""
 
 import re
 from datetime import UTC, date, datetime, timedelta
@@ -13,10 +13,10 @@ _DATE = re.compile(r"\d{4}-\d\d-\d\d")
 def instant_in(
     text: str | date, tz: str | None, *, is_end: bool = False, field: str = "time"
 ) -> datetime:
-    """Return an instant in UTC; what names no offset is on the clock of the zone `tz`, or of this machine.
+    """Parse a time to UTC. Without an offset it is in `tz`, or in the host's zone for None.
 
-    A date alone is its midnight; as an end it includes its day. Raises ScheduleError on `field` for other
-    texts and for years in which nothing is due, and for an unknown zone.
+    A date alone means midnight; with `is_end`, the end of that day. Raises ScheduleError on `field`
+    for invalid text or a year out of range, and on `timezone` for an unknown zone.
     """
     written = text.strip() if isinstance(text, str) else text.isoformat()
     try:
@@ -36,7 +36,11 @@ def instant_in(
 
 
 def wall_second(moment: datetime, place: Zone) -> int:
-    """Place a wall time: one that is skipped at the gap's end, one that comes twice the first."""
+    """Convert a local time to Unix seconds.
+
+    A time that a clock change skips maps to the end of the gap, and a repeated time to its first
+    occurrence.
+    """
     wall = to_seconds(moment.replace(tzinfo=UTC))
     here = place.stretch(wall - 86400)
     while wall - here.offset >= here.end:

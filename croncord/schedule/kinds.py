@@ -1,14 +1,12 @@
-"""The kinds of schedule, each a function from an instant to the next one.
+"""Schedule classes, each of which maps an instant to the next scheduled time.
 
-    Schedule
-    ├── CronSchedule    five or six fields, or an alias such as @daily
-    ├── EverySchedule   @every 90s: anchor + k * period in elapsed time, blind to clock changes
-    ├── AtSchedule      @at 2027-01-01T00:00:00Z: one instant
-    ├── ManualSchedule  @manual: never by itself
-    └── UnionSchedule   several of them, one run per instant
+- CronSchedule: five or six fields, or an alias such as @daily
+- EverySchedule: @every 90s, anchor + k * period in elapsed time, unaffected by DST
+- AtSchedule: @at 2027-01-01T00:00:00Z, one instant
+- ManualSchedule: @manual, never due
+- UnionSchedule: several schedules, one run per instant
 
-Instants at this interface are aware datetimes; answers are UTC with whole seconds, between 1970
-and the end of 2199.
+Arguments are aware datetimes. Results are whole seconds in UTC, from 1970 to the end of 2199.
 """
 
 import heapq
@@ -27,7 +25,7 @@ _END = (datetime(END_YEAR, 1, 1, tzinfo=UTC) - _EPOCH) // _SECOND
 
 
 def to_seconds(instant: datetime) -> int:
-    """Return whole seconds since 1970 UTC, rounded down; raise ScheduleError without an offset."""
+    """Return Unix seconds, rounded down. Raises ScheduleError for a naive datetime."""
     if instant.tzinfo is None:
         raise ScheduleError("the time has no UTC offset", field="after", hint="Add Z or +01:00.")
     return (instant - _EPOCH) // _SECOND
@@ -39,9 +37,9 @@ def to_datetime(seconds: int) -> datetime:
 
 
 class Schedule:
-    """When a job is due. Equal schedules are due at the same instants, so jobs can share one.
+    """Base class of schedules. Equal schedules have the same times, so jobs can share one.
 
-    `key` is what equality and hash go by: the kind and its normalised text, zone and policy.
+    Equality and hash use `key`: the kind, normalized text, time zone and DST policy.
     """
 
     __slots__ = ("_hash", "key")
@@ -72,14 +70,14 @@ class Schedule:
         return found
 
     def iterate(self, after: datetime) -> Iterator[datetime]:
-        """Yield the due instants strictly after `after`, one by one, as they are asked for."""
+        """Lazily yield the scheduled times strictly after `after`."""
         at = self.next(after)
         while at is not None:
             yield at
             at = self.next(at)
 
     def next_second(self, after: int) -> int | None:
-        """Like `next`, in whole seconds since 1970 UTC."""
+        """Like `next`, in Unix seconds."""
         found = self._search(after) if after < _END else None
         return found if found is not None and found < _END else None
 
@@ -97,7 +95,7 @@ class Schedule:
 
 
 class CronSchedule(Schedule):
-    """Cron fields on the wall clock of a zone, with a rule for clock changes."""
+    """A cron expression in a time zone, with a DST rule."""
 
     __slots__ = ("rule", "table", "zone")
 
@@ -114,7 +112,7 @@ class CronSchedule(Schedule):
 
 
 class EverySchedule(Schedule):
-    """At `anchor` and every `period` seconds from then on; never before the anchor."""
+    """A fixed interval: due at `anchor` and every `period` seconds after it."""
 
     __slots__ = ("anchor", "period")
 
@@ -130,7 +128,7 @@ class EverySchedule(Schedule):
 
 
 class AtSchedule(Schedule):
-    """Once."""
+    """A one-time schedule."""
 
     __slots__ = ("instant",)
 
@@ -143,7 +141,7 @@ class AtSchedule(Schedule):
 
 
 class ManualSchedule(Schedule):
-    """Never by itself; only by hand or after another job."""
+    """A schedule that is never due."""
 
     __slots__ = ()
 
@@ -158,7 +156,7 @@ class ManualSchedule(Schedule):
 
 
 class UnionSchedule(Schedule):
-    """Several schedules at once; where two are due at one instant it is one run."""
+    """The union of several schedules. Coinciding times give one run."""
 
     __slots__ = ("members",)
 
@@ -171,6 +169,5 @@ class UnionSchedule(Schedule):
         return min((f for f in found if f is not None), default=None)
 
     def between(self, after: datetime, until: datetime, limit: int) -> list[datetime]:
-        """Return due instants of any member in (`after`, `until`], the earliest `limit` of them."""
         streams = [m.between(after, until, limit) for m in self.members]
         return list(dict.fromkeys(heapq.merge(*streams)))[:limit]

@@ -1,4 +1,4 @@
-"""Remarks on a schedule that a person should see before saving it."""
+"""Notes about a schedule that the user should read before saving it."""
 
 import re
 from collections.abc import Iterator
@@ -38,9 +38,9 @@ def clock_change_notes(
     *,
     hash_key: str = "",
 ) -> list[str]:
-    """Say for each clock change within `until_days` after `after` what becomes of the runs.
+    """Describe how each clock change within `until_days` after `after` affects the runs.
 
-    Empty if none touches the schedule. Raises ScheduleError as `compile_schedule` does.
+    Empty if none affects the schedule. Raises ScheduleError as `compile_schedule` does.
     """
     schedule = compile_schedule(expr, tz, dst, anchor=after, hash_key=hash_key)
     changes = clock_changes(schedule, after, after + timedelta(days=until_days))
@@ -48,9 +48,9 @@ def clock_change_notes(
 
 
 def reading_notes(expr: str, hash_key: str = "") -> list[str]:
-    """Say what in a valid expression is easily read otherwise than cron reads it.
+    """Return notes on the parts of a valid expression that are easy to misread.
 
-    Without the `hash_key` of a job the times of one that uses `H` are only an example, and told so.
+    Without a job's `hash_key`, the note for `H` says that the times are only an example.
     """
     text = normalise(expr, hash_key)
     if text.startswith("@"):

@@ -1,23 +1,21 @@
-"""What becomes of wall times that a clock change skips or repeats.
+"""DST policies for local times that a clock change skips or repeats.
 
-A *fixed* schedule names its minute and hour; a *wildcard* one has a minute or an hour field that
-begins with `*` (so says Vixie cron, and Debian's after it; the text decides, not the set).
+A *fixed* schedule specifies its minute and hour. A *wildcard* schedule has a minute or hour field
+that begins with `*`. As in Vixie and Debian cron, the text decides, not the set of values.
 
-| policy | wall time skipped by the change       | wall time that comes twice            |
-|--------|---------------------------------------|---------------------------------------|
-| cron   | fixed: one run at the change's end;   | fixed: the first time only;           |
-|        | wildcard: no run                      | wildcard: both times                  |
-| once   | one run at the change's end           | the first time only                   |
-| skip   | no run                                | the first time only                   |
-| every  | no run                                | both times                            |
+- `cron`: like `once` for a fixed schedule, like `every` for a wildcard schedule.
+- `once`: a skipped time runs once, at the end of the change. A repeated time runs the first time
+  only.
+- `skip`: a skipped time does not run. A repeated time runs the first time only.
+- `every`: a skipped time does not run. A repeated time runs both times.
 
-`cron` treats a change of three hours and more (a country that crosses the date line) as a clock
-that was set: nothing is caught up, everything that matches again runs again. The other policies
-know no such limit. Several skipped wall times of one schedule make one run, and so does a
-skipped one together with a match at the change's end: a schedule runs once per instant.
-With `once` and `skip` a schedule such as `* * * * *` is silent while the hour repeats.
+`cron` treats a forward change of three hours or more, or a backward change of more than three hours
+(a country that crosses the date line), as a clock reset: nothing is caught up, and repeated times
+run again. The other policies have no such limit.
 
-`@every` counts elapsed time and `@at` is one instant; no policy touches them.
+A schedule runs once per instant, so several skipped times and a match at the end of the change give
+one run. With `once` and `skip`, even `* * * * *` has no runs during the repeated hour. The policies
+do not affect `@every` or `@at`.
 """
 
 from types import MappingProxyType
@@ -32,12 +30,12 @@ _CLOCK_SET = 3 * 3600
 
 
 class ClockRule(NamedTuple):
-    """Sizes of clock changes, in seconds, from which on a rule no longer holds."""
+    """A DST policy, as thresholds on the size of a clock change in seconds."""
 
     catch_up_below: int
-    """A forward change smaller than this runs what it skips, once, at its end."""
+    """After a smaller forward change, skipped times run once, at the end of the change."""
     first_only_upto: int
-    """A backward change up to this size does not run again what has run."""
+    """After a backward change up to this size, repeated times do not run again."""
 
 
 _CRON_FIXED = ClockRule(_CLOCK_SET, _CLOCK_SET)
@@ -52,7 +50,7 @@ POLICIES = ("cron", *_RULES)
 
 
 def clock_rule(policy: str, *, wildcard: bool) -> ClockRule:
-    """Return the rule of a policy for a kind of schedule; raise ScheduleError on field `dst`."""
+    """Return the rule for a DST policy. Raises ScheduleError on field `dst`."""
     if policy == "cron":
         return _RULES["every"] if wildcard else _CRON_FIXED
     try:
@@ -64,10 +62,10 @@ def clock_rule(policy: str, *, wildcard: bool) -> ClockRule:
 
 
 def next_instant(table: CronTable, zone: Zone, rule: ClockRule, after: int) -> int | None:
-    """Return the first run > `after` in seconds since 1970 UTC, or None within the horizon.
+    """Return the first run > `after` in Unix seconds, or None within the horizon.
 
-    Walks the zone's stretches of constant offset. Inside one it is plain arithmetic; only at the
-    seam between two does the rule speak.
+    Iterates over the zone's intervals of constant offset; the rule applies only at their
+    boundaries.
     """
     if zone.fixed:
         return table.next_wall(after)
@@ -75,7 +73,7 @@ def next_instant(table: CronTable, zone: Zone, rule: ClockRule, after: int) -> i
     wall = after + here.offset
     back = here.before - here.offset
     if 0 < back <= rule.first_only_upto:
-        # The second pass: what the first pass covered has run already.
+        # The clock was set back: skip the repeated times, which have already run.
         wall = max(wall, here.start + here.before - 1)
     found = table.next_wall(wall)
     while found is not None:

@@ -1,8 +1,7 @@
-"""Time zones: the IANA data of the `tzdata` package, cut into stretches of constant offset.
+"""Time zones from the `tzdata` package, as intervals of constant UTC offset.
 
-The machine's own zone files are never read, so every node with the same package computes the
-same times. Instants are whole seconds since 1970-01-01T00:00:00Z; "wall" numbers are the same
-count read off a local clock (instant + offset).
+The host's zone files are never read, so all nodes with the same package compute the same times.
+Instants are Unix seconds; "wall" values are instant + offset.
 """
 
 import difflib
@@ -25,14 +24,14 @@ _ANY_MACHINE_DIFFERS = {"localtime", "posixrules", "factory"}
 
 @cache
 def tzdata_version() -> str:
-    """IANA release of the zone data in use, such as `2026f`. Nodes compare it with each other."""
+    """Return the IANA release in use, such as `2026f`. Nodes compare their releases."""
     with (resources.files("tzdata") / "zoneinfo" / "tzdata.zi").open(encoding="ascii") as source:
         return source.readline().removeprefix("# version").strip()
 
 
 @cache
 def zone_names() -> tuple[str, ...]:
-    """All zone names that a job may use, sorted."""
+    """Return the zone names that a job can use, sorted."""
     names = (resources.files("tzdata") / "zones").read_text("ascii").split()
     return tuple(sorted(n for n in names if n.lower() not in _ANY_MACHINE_DIFFERS))
 
@@ -43,7 +42,7 @@ def _known() -> frozenset[str]:
 
 
 def zone_info(name: str) -> ZoneInfo:
-    """Return the zone called `name`; raise ScheduleError on field `timezone` if there is none."""
+    """Load a time zone. Raises ScheduleError on field `timezone` if it is unknown."""
     if not isinstance(name, str) or name not in _known():
         raise _unknown(name)
     return _load(name)
@@ -92,11 +91,11 @@ _CLOCKS = MappingProxyType(
         **dict.fromkeys(("pst", "pdt", "pt"), "America/Los_Angeles"),
     }
 )
-"""Letters that clocks are called by and that are no zone: the zone that most people mean."""
+"""Abbreviations that are not zone names, and the zone that each usually means."""
 
 
 def _fixed(sign: str, hours: int) -> str:
-    """Name the zone that many hours ahead of or behind UTC: its own name has the other sign."""
+    """Suggest the zone for a fixed UTC offset. `Etc/GMT` names have the opposite sign."""
     name = f"Etc/GMT{'-' if sign == '+' else '+'}{hours}"
     if name not in _known():
         return "; use a name such as Europe/Berlin"
@@ -104,7 +103,7 @@ def _fixed(sign: str, hours: int) -> str:
 
 
 def _closest(name: str) -> list[str]:
-    """Up to three zones spelt nearly like `name`, by whole name or by city."""
+    """Return up to three zones with a full name or city similar to `name`."""
     wanted = name.strip().lower().replace(" ", "_")[:64]
     by_name = {n.lower(): n for n in zone_names()}
     if wanted in by_name or wanted in _CLOCKS:
@@ -123,17 +122,18 @@ def _like(word: str, among: dict[str, str] | dict[str, list[str]]) -> list[str]:
 
 
 class Stretch(NamedTuple):
-    """A time of constant UTC offset: from `start` up to but not including `end`."""
+    """An interval [`start`, `end`) of constant UTC offset."""
 
     start: int
     end: int
     offset: int
     before: int
-    """Offset of the stretch before; equal to `offset` where the table begins or is only cut."""
+    """The previous interval's offset; equal to `offset` at the start of the table or if the offset
+    did not change."""
 
 
 class _Table:
-    """What is known of a zone so far: its offset changes from `low` up to `high`."""
+    """The offset changes of a zone that have been computed so far, from `low` to `high`."""
 
     __slots__ = ("changes", "high", "low", "starts", "stretches")
 
@@ -150,10 +150,10 @@ class _Table:
 
 
 class Zone:
-    """One zone as a growing table of stretches.
+    """A time zone as a lazily extended table of intervals of constant offset.
 
-    The table is replaced, never changed in place, so threads may share a Zone without a lock:
-    at worst two of them find the same changes.
+    The table is replaced, never mutated, so threads can share a Zone without a lock. At worst, two
+    threads compute the same changes.
     """
 
     __slots__ = ("_table", "fixed", "info")
@@ -164,7 +164,7 @@ class Zone:
         self._table = _Table(0, 0, ((0, self._offset(0)),))
 
     def stretch(self, instant: int) -> Stretch:
-        """Return the stretch that holds `instant`; it may be cut short, never too long."""
+        """Return the interval that contains `instant`. It may be truncated, never too long."""
         table = self._table
         if not table.low <= instant < table.high:
             table = self._table = self._reaching(table, instant)
@@ -175,7 +175,7 @@ class Zone:
         return 0 if offset is None else int(offset.total_seconds())
 
     def _reaching(self, table: _Table, instant: int) -> _Table:
-        """Return a table that goes past `instant` on both sides."""
+        """Return the table extended to cover `instant`."""
         if table.low == table.high:
             low = (instant - _REACH) // DAY * DAY
             table = _Table(low, low, ((low, self._offset(low)),))
@@ -190,9 +190,9 @@ class Zone:
         return table
 
     def _scan(self, low: int, high: int) -> Iterator[tuple[int, int]]:
-        """Yield the changes in (`low`, `high`]: look once a day, then halve to the second.
+        """Yield the offset changes in (`low`, `high`]: sample daily, then bisect.
 
-        No zone has changed its offset twice within one day since 1970 (a test walks them all).
+        No zone has changed its offset twice in one day since 1970; a test checks all zones.
         """
         offset = self._offset(low)
         for day in range(low, high, DAY):
@@ -216,6 +216,6 @@ def _zone(name: str) -> Zone:
 
 
 def zone(name: str) -> Zone:
-    """Return the shared table of zone `name`; raise ScheduleError as `zone_info` does."""
+    """Return the shared `Zone` for `name`. Raises ScheduleError as `zone_info` does."""
     zone_info(name)
     return _zone(name)

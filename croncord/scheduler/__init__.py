@@ -1,1 +1,1 @@
-"""What the leader decides: which ticks are due, which run goes where, what waits and why."""
+"""The scheduler, which runs on the leader: due runs, queueing and placement on nodes."""

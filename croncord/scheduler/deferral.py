@@ -1,4 +1,4 @@
-"""Decides how long a scheduled run waits for the run before it; see `croncord.domain.runs.deferral`. Pure."""
+"""Deferral of scheduled runs behind the previous run; see `croncord.domain.runs.deferral`. Pure."""
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
@@ -24,15 +24,15 @@ from croncord.state.overlapping import overlapping_runs
 from croncord.state.state import ClusterState
 
 DEFERRED_MAX: Final = 10
-"""Deferred runs of one job, or of one node of an every-node job."""
+"""Maximum deferred runs per job, or per node of an every-node job."""
 DEFERRED_FOR: Final = timedelta(seconds=LATE_AFTER_SECONDS)
 """The longest time that a deferred run waits for another run."""
 RECHECK: Final = timedelta(seconds=0.25)
-"""How soon the planner looks at the nodes' reports again while runs are deferred."""
+"""Interval at which the planner rechecks node reports while runs are deferred."""
 
 
 class Deferrals:
-    """Judges scheduled runs by what the nodes report of the scripts before them."""
+    """Skips or defers scheduled runs based on the script times reported for earlier runs."""
 
     def __init__(self, state: ClusterState, facts: PlannerInput, placer: Placer) -> None:
         self._state = state
@@ -41,7 +41,7 @@ class Deferrals:
 
     @property
     def wake_at(self) -> datetime | None:
-        """When to plan again at the latest."""
+        """The latest time for the next plan."""
         return self._facts.now + RECHECK if self._state.deferred else None
 
     def commands(self) -> list[ConcludeRuns]:
@@ -88,7 +88,7 @@ class Deferrals:
         return None
 
     def script_of(self, run: Run) -> ScriptTime | None:
-        """Return what the run's node last reported of its script; None if that was not running."""
+        """Return the script time last reported by the run's node; None if not running."""
         report = self._facts.scripts.get(run.node or "")
         if report is None or run.claimed_at is None or report.at < run.claimed_at:
             return None
@@ -97,7 +97,7 @@ class Deferrals:
         return ScriptTime(report.at - timedelta(seconds=seconds), timedelta(seconds=seconds))
 
     def delayed_by(self, job: Job, earlier: Sequence[Run]) -> Skip:
-        """Return the skip for a run that can wait no longer, which says what is late."""
+        """Return the skip for a run that cannot wait longer, with the cause of the delay."""
         run = min(earlier, key=lambda it: (not it.is_active, it.nominal_time, it.id))
         if script := self.script_of(run):
             late = script.started_at - ready_at(run, job, self._facts.now)

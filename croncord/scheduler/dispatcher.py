@@ -1,7 +1,7 @@
-"""The leader's hands: reads the clock, asks the planner, proposes what it decided, sleeps.
+"""Scheduler loop: reads the clock, calls the planner, proposes its commands and sleeps.
 
-It trusts nothing about being the leader: each decision carries the term, and the state machine
-refuses those of an older one.
+It does not assume that it is still the leader: each decision carries the Raft term, and the state
+machine rejects those from an older term.
 """
 
 import asyncio
@@ -40,9 +40,9 @@ log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 0.2
 FIRST_REPORTS_SECONDS = 0.25
-"""A new leader waits at most that long for the reports of half of the others."""
+"""Maximum time that a new leader waits for reports from half of the other members."""
 POSTPONE_SECONDS = 5.0
-"""Jobs whose ticks could not be decided are left out of plans for at most that long."""
+"""Maximum time that a job is left out of plans after scheduling it has failed."""
 SLOW_COMMIT_SECONDS = 0.1
 """If all recent commits took this long, the leader claims due runs together with their assignment."""
 
@@ -51,7 +51,7 @@ _BATCH_FIELDS = {DecideTicks: "jobs", AssignRuns: "assignments", ConcludeRuns: "
 
 
 class Dispatcher:
-    """Runs on every node and decides while its node leads."""
+    """The scheduler loop. Runs on every member, but schedules only on the leader."""
 
     def __init__(
         self,
@@ -69,21 +69,21 @@ class Dispatcher:
         self._limits = limits or PlannerTimeouts()
         self._news = asyncio.Event()
         self._term = 0
-        """Which term was begun: the others have been heard."""
+        """The last term for which the wait for initial node reports has completed."""
         self._elected_at = 0.0
-        """By the monotonic clock."""
+        """Monotonic time."""
         self._elected_boottime = 0.0
         self._looked_into: tuple[int, int, int] | None = None
-        """When it was last looked into whether the clock was set back: term, level, how often it was."""
+        """The (term, feature level, backward jump count) at the last check for a backward clock
+        jump."""
         self._set_back_at: datetime | None = None
         self._postponed: frozenset[str] = frozenset()
         self._postponed_until = 0.0
         self._node_waits = NodeWaits()
         self._commit_seconds = deque([0.0], maxlen=3)
-        """How long the last commits took."""
 
     async def run(self) -> None:
-        """Decide for ever; cancel to stop."""
+        """Run the scheduler loop until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
         unwatch = self._replica.on_status_change(lambda _: self._news.set())
         self._replica.agree_along(self._assign_along)
@@ -96,7 +96,7 @@ class Dispatcher:
             self._replica.agree_along(nothing_follows)
 
     def report_arrived(self) -> None:
-        """Look again: a node that was thought silent has reported."""
+        """Wake the loop because a node that seemed unreachable has reported."""
         self._news.set()
 
     async def _round(self) -> None:
@@ -108,16 +108,18 @@ class Dispatcher:
         try:
             wait_seconds = await self._decide(status)
         except CronCordError as error:
-            # No quorum, or an unknown outcome: nothing is lost, the next round plans from the state.
+            # No quorum, or an unknown outcome. Nothing is lost: the next round plans from the
+            # state.
             log.warning("scheduling failed: %s", error, extra={"action": "decide_failed"})
             wait_seconds = RETRY_SECONDS
         with contextlib.suppress(TimeoutError):
-            # Not wait_for: before Python 3.12 it loses a cancellation that comes with the news.
+            # Not wait_for: before Python 3.12 it loses a cancellation that coincides with the
+            # event.
             async with asyncio.timeout(max(0.0, wait_seconds)):
                 await self._news.wait()
 
     async def _decide(self, status: ReplicaStatus) -> float:
-        """Propose everything that can be decided now; returns seconds until the next look."""
+        """Plan and propose all current decisions. Return the seconds until the next round."""
         if self._term != status.term:
             self._node_waits = NodeWaits()
             self._elected_at = self._clock.monotonic()
@@ -145,7 +147,7 @@ class Dispatcher:
         return RETRY_SECONDS if decided.commands else wait_seconds
 
     async def _propose_and_claim(self, command: AnyCommand, status: ReplicaStatus) -> bool:
-        """Propose a command; where commits are slow, with the claims for it in the same Raft round."""
+        """Propose a command; if commits are slow, add its claims to the same Raft round."""
         began = self._clock.monotonic()
         claims: Sequence[AnyCommand] = ()
         if min(self._commit_seconds) >= SLOW_COMMIT_SECONDS:
@@ -158,9 +160,9 @@ class Dispatcher:
         return is_accepted
 
     async def _propose(self, command: AnyCommand) -> bool:
-        """Propose a command, or the parts of it that the cluster accepts; returns whether any was.
+        """Propose a command or its supported parts. Return whether any was accepted.
 
-        A refusal concerns this command only. Raises when nothing can be committed.
+        A rejection affects only this command. Raises if nothing can be committed.
         """
         try:
             outcome = await self._replica.propose(command)
@@ -172,7 +174,7 @@ class Dispatcher:
         return outcome.refusal is None
 
     def _without_refused(self, command: AnyCommand, cause: str) -> AnyCommand | None:
-        """Return a batch without the decisions that need a higher level; None if nothing is left."""
+        """Drop the decisions that need a higher feature level; None if none remain."""
         field, level = _BATCH_FIELDS.get(type(command), ""), self._replica.state.level
         parts = getattr(command, field, ())
         known = tuple(part for part in parts if needed_level(part) <= level)
@@ -227,7 +229,7 @@ class Dispatcher:
         )
 
     def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:
-        """Give a run its node in the same breath in which it is agreed."""
+        """Return the commands that assign a manual run in the same commit that creates it."""
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
             return ()
@@ -241,7 +243,7 @@ class Dispatcher:
         return msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
 
     async def _hear_others(self) -> None:
-        """Wait a moment for reports: the old leader may be dead, and is not to get the first runs."""
+        """Wait briefly for node reports, so that a dead former leader gets no runs."""
         others = {*members_of(self._replica.state)} - {self._name}
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_REPORTS_SECONDS):

@@ -15,7 +15,7 @@ from croncord.state.state import ClusterState
 
 
 def early_claims(state: ClusterState, command: AnyCommand, facts: PlannerInput) -> list[ClaimRuns]:
-    """Return the claims for the due runs that a command assigns to nodes that answered just now."""
+    """Return claims for the due runs that a command assigns to nodes that just responded."""
     claims: dict[str, list[Claim]] = defaultdict(list)
     for job, run_id, node in _due_assignments(state, command) if state.level >= 4 else ():
         if node in facts.answering and not _may_still_run(state, job, node):

@@ -1,4 +1,4 @@
-"""Ephemeral workers that have left: their deregistration, and the runs that waited for them. Pure."""
+"""Deregistration of departed ephemeral workers, and handling of their queued runs. Pure."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -18,13 +18,13 @@ from croncord.state.state import ClusterState
 RECONNECT_TIME: Final = timedelta(seconds=20)
 """A new leader deregisters no worker before this: workers may still be trying other members."""
 FIRST_CONNECTION_SECONDS: Final = 60
-"""The least time that a worker has between joining and connecting, however short its timeout is."""
+"""Minimum time for a worker to connect after joining, even if its timeout is shorter."""
 _AT_ONCE: Final = 20
 """Deregistrations per plan, so that a large scale-in does not delay scheduled runs."""
 
 
 def deregistrations(state: ClusterState, facts: PlannerInput) -> Iterator[RemoveNode]:
-    """Yield the removal of the workers that this leader has not heard from for their whole timeout."""
+    """Yield removals for the workers that have been unreachable for their whole timeout."""
     if facts.led_since is not None and facts.now - facts.led_since < RECONNECT_TIME:
         return
     expired = (node.name for node in state.nodes.values() if _has_expired(node, facts))
@@ -41,13 +41,14 @@ def _has_expired(node: Node, facts: PlannerInput) -> bool:
 
 
 class Departures:
-    """Decides, for one plan, how the pending runs end that only such a worker may run."""
+    """Decides, for one plan, the result of queued runs that target a departed worker."""
 
     def __init__(self, state: ClusterState, placer: Placer) -> None:
         self._state = state
         self._placer = placer
         self._left: Counter[tuple[str, str]] = Counter()
-        """By job and workflow run, the runs that this plan ends as `node_left`."""
+        """Number of runs ended as `node_left`, by job and workflow run, including those of this
+        plan."""
 
     def queued_runs(self) -> Iterator[Run]:
         """Yield the queued runs that `end_of` may end."""

@@ -1,4 +1,4 @@
-"""Applies the pause, calendar and date columns of `croncord.domain.runs.gates` to a run that is due. Pure.
+"""Pause, calendar and date rules of `croncord.domain.runs.gates`, applied to a due run. Pure.
 
 Calendars need time zone data, which can differ between nodes, so the leader evaluates them.
 """

@@ -1,4 +1,7 @@
-"""Raises the cluster's level when all members know the next one, and tells what only a higher one can hold of this node."""
+"""Automatic increase of the cluster feature level once all members support the next one.
+
+Also registers the attributes of this node that feature level 1 cannot store.
+"""
 
 import asyncio
 import logging
@@ -17,14 +20,14 @@ log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
 _MATTERS = (PutNode, PutView, RaiseLevel, RemoveNode)
-"""Commands after which the level may rise, or this node has something to tell."""
+"""Commands after which the feature level may rise, or this node may have to update its record."""
 
 
 class LevelKeeper:
-    """One loop a node; only the leader's raises the level."""
+    """Loop that runs on each member; only the leader raises the feature level."""
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, boot: str = "") -> None:
-        """`boot` names the last start of this machine."""
+        """`boot` identifies the host's current boot."""
         self._name = name
         self._boot = boot
         self._replica = replica
@@ -32,7 +35,7 @@ class LevelKeeper:
         self._news = asyncio.Event()
 
     async def run(self) -> None:
-        """Look whenever members, the level or who leads may have changed; cancel to stop."""
+        """Recheck whenever members, feature level or leader may have changed, until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
         unwatch = self._replica.on_status_change(lambda _status: self._news.set())
         self._news.set()

@@ -1,7 +1,7 @@
-"""Who gets a lock next: all that a run needs or nothing, first come first served. Pure.
+"""FIFO queue for job locks. A run acquires all of its locks or none. Pure.
 
-A run holds its locks from its assignment to its end and never waits while it holds one, so runs
-cannot block each other for ever. A run that waits keeps later ones from overtaking it.
+A run holds its locks from assignment to completion and never waits while holding one, so runs
+cannot deadlock. Later runs cannot overtake a waiting run.
 """
 
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from croncord.state.state import ClusterState
 
 
 class LockQueue:
-    """The locks as the state has them, with what this plan grants and who waits."""
+    """The locks in the replicated state, plus the grants and waiters of the current plan."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
@@ -19,7 +19,7 @@ class LockQueue:
         self._awaited: dict[str, str] = {}
 
     def blocker(self, run_id: str, locks: Sequence[str]) -> str:
-        """Return what keeps the run from having all its locks, as a sentence; empty if nothing."""
+        """Return why the run cannot acquire all its locks; empty if it can."""
         for name, _ in map(name_and_places, locks):
             first = self._awaited.get(name)
             if first is not None:
@@ -27,11 +27,11 @@ class LockQueue:
         return self._state.lock_blocker(run_id, locks, self._granted)
 
     def grant(self, run_id: str, locks: Sequence[str]) -> None:
-        """Note that the run is assigned and holds its locks."""
+        """Record that the run is assigned and holds its locks."""
         for name, places in map(name_and_places, locks):
             self._granted.setdefault(name, {})[run_id] = places
 
     def wait(self, run_id: str, locks: Sequence[str]) -> None:
-        """Note that the run waits for its locks, before any that comes later."""
+        """Record that the run waits for its locks, ahead of later runs."""
         for name, _ in map(name_and_places, locks):
             self._awaited.setdefault(name, run_id)

@@ -1,4 +1,4 @@
-"""Ticks that were not decided in time: which are caught up, how fast, and which have rows. Pure."""
+"""Misfire handling: which late ticks are caught up, at what rate, and which are recorded. Pure."""
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,28 +15,29 @@ from croncord.domain.runs.record import Run
 from croncord.logs.history.job_limits import Keep
 
 _ROWS_MOST: Final = 5000
-"""Of late ticks that never start, whatever a job wants to keep: their rows hold up its next runs."""
+"""Maximum run records for missed ticks, regardless of retention: writing them delays the job's next
+runs."""
 _TICKS_SEEN: Final = 10_000
-"""Of one job, in one go."""
+"""Maximum ticks of one job examined per pass."""
 
 
 class Lateness(msgspec.Struct, frozen=True, kw_only=True):
-    """What counts as late now."""
+    """The inputs that determine whether a tick is a misfire, and why."""
 
     now: datetime
     after: timedelta
-    """A tick decided later than that is a misfire; less is only a late start."""
+    """A tick decided later than this is a misfire; otherwise it is only a late start."""
     led_since: datetime | None = None
-    """Since when this leader leads; what was due before had nobody to decide it."""
+    """When this leader was elected. Earlier ticks were missed for lack of a leader."""
     passed_over: tuple[datetime, datetime] | None = None
-    """Time that never was, because the clock was set forward."""
+    """The interval skipped by a forward clock jump."""
 
     def is_late(self, tick: datetime) -> bool:
-        """Whether the misfire policy has to speak."""
+        """Whether the misfire policy applies to the tick."""
         return self.now - tick > self.after
 
     def reason(self, tick: datetime) -> tuple[Reason, str]:
-        """Return why a late tick that is not caught up was missed, and what there is to add."""
+        """Return the reason and detail for a late tick that is not caught up."""
         led_since = self.led_since
         if self.passed_over is not None and tick <= self.passed_over[1]:
             since, until = self.passed_over
@@ -44,7 +45,7 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
                 told = f"from {since:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC"
                 return Reason.LATE, f"the clock jumped {told}, past the scheduled time"
             if led_since is not None:
-                led_since -= until - since  # by the time that counted then
+                led_since -= until - since  # on the clock before the jump
         unled = led_since is not None and tick < led_since
         return (Reason.NO_QUORUM if unled else Reason.LATE), ""
 
@@ -52,7 +53,7 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
 def caught_up(
     misfire: Misfire, lateness: Lateness, batch: Sequence[datetime], newer: Iterable[datetime]
 ) -> frozenset[datetime]:
-    """Return the late ticks of the batch that are launched; `newer` are the late ones after it."""
+    """Return the late ticks of the batch that will run. `newer` are the late ticks after it."""
     window = timedelta(seconds=misfire.window_seconds)
     late = [t for t in batch if lateness.is_late(t) and lateness.now - t <= window]
     most = _most(misfire)
@@ -64,15 +65,15 @@ def caught_up(
 
 
 def _most(misfire: Misfire) -> int | None:
-    """Return how many late ticks are launched at most, None for all."""
+    """Return the maximum number of late ticks to run; None for no limit."""
     return {"skip": 0, "run_once": 1, "run_all": misfire.max_runs}[misfire.policy]
 
 
 def first_with_row(job: Job, lateness: Lateness, *, has_calendars: bool) -> datetime:
-    """Return the first undecided tick that gets a row.
+    """Return the first undecided tick that gets a run record.
 
-    After months off there may be millions that never start. Of these only the newest have rows, as many
-    as the job's history keeps.
+    After months of downtime, millions of ticks may be missed. Only the newest are recorded, up to
+    the job's retention limit.
     """
     assert job.next_due is not None, "it has a tick to come"
     if not lateness.is_late(job.next_due):
@@ -80,7 +81,7 @@ def first_with_row(job: Job, lateness: Lateness, *, has_calendars: bool) -> date
     most = _most(job.spec.misfire)
     rows = min(Keep().of(job.spec.retention).runs_per_job, _ROWS_MOST)
     behind = lateness.after
-    if most is None or has_calendars:  # one far back in the window may be launched
+    if most is None or has_calendars:  # any tick in the window may run
         behind = max(behind, timedelta(seconds=job.spec.misfire.window_seconds))
     else:
         rows = max(rows, most)
@@ -106,15 +107,15 @@ def was_caught_up(run: Run, lateness: Lateness) -> bool:
 
 
 def waits_for_its_turn(job: Job, *, is_late: bool) -> bool:
-    """Whether a late run waits for the job's active run where others are skipped.
+    """Whether a late run waits for the job's active run instead of being skipped.
 
-    Who wants all late ticks to run gets them one after the other if they may not run side by side.
+    With the `run_all` misfire policy and no overlap allowed, late runs execute one at a time.
     """
     return is_late and job.spec.misfire.policy == "run_all" and job.spec.overlap == "skip"
 
 
 def starts(misfire: Misfire, lateness: Lateness, runs: Iterable[Run]) -> Iterator[datetime]:
-    """Yield when the next caught-up runs may start, not before those of an earlier round."""
+    """Yield rate-limited start times for catch-up runs, after those of earlier rounds."""
     now = lateness.now
     if misfire.per_minute is None:
         while True:

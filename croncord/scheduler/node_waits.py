@@ -1,7 +1,7 @@
-"""Since when runs have had their turn and their locks, but no node. Pure.
+"""Tracks how long runs that are otherwise ready to start have waited for a node. Pure.
 
-The misfire window of a run that queues leaves out the time spent behind other runs. The start of the
-window is kept for each queue and not for each run, because a plan does not read all runs.
+The misfire window of a queued run excludes the time spent behind other runs. The start of the
+window is stored per queue instead of per run, because a plan does not read all runs.
 """
 
 from collections.abc import Mapping
@@ -28,16 +28,16 @@ class _Shortage(NamedTuple):
 
 
 class NodeWaits(msgspec.Struct, frozen=True, kw_only=True):
-    """What one plan passes to the next."""
+    """Node wait times that one plan passes to the next."""
 
     shortages: Mapping[Needs, _Shortage] = {}
     """The queues that found no node."""
     held_back: frozenset[LineKey | str] = frozenset()
-    """The lines without their turn, and the ids of the runs that had a node but were not claimed."""
+    """The lines that wait for their turn, and the IDs of assigned but unclaimed runs."""
     released: Mapping[LineKey | str, datetime] = {}
     """When each of those stopped being held back."""
     assigned: Mapping[str, datetime] = {}
-    """By id, the runs that have to leave their node and found no other."""
+    """Wait start by run ID, for runs that must leave their node and found no other."""
 
 
 class NodeWaitClock:
@@ -92,7 +92,7 @@ class NodeWaitClock:
         )
 
     def result(self) -> NodeWaits:
-        """Return what the next plan needs."""
+        """Return the input for the next plan."""
         return NodeWaits(
             shortages=self._shortages,
             held_back=self._held_back,

@@ -1,4 +1,4 @@
-"""Runs that wait for their turn or a node, and runs in the hands of silent nodes. Pure."""
+"""Scheduling of queued runs, and recovery of runs assigned to unreachable nodes. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -34,19 +34,18 @@ from croncord.state.worker_orders import was_given_to_worker
 
 
 class BackfillTurns:
-    """Counts what each backfill has in hand, with what this plan starts."""
+    """Counts the active runs of each backfill, including those that this plan assigns."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._in_hand: dict[tuple[str, str], set[str]] = {}
-        """Per job and backfill: two jobs may use one name."""
+        """Keyed by job and backfill, because two jobs can use the same backfill name."""
 
     def has_turn(self, run: Run) -> bool:
         """Whether one more run of its backfill may start."""
         return len(self._of(run) - {run.id}) < run.max_parallel
 
     def start(self, run: Run) -> None:
-        """Note that the run is assigned."""
         if run.backfill:
             self._of(run).add(run.id)
 
@@ -65,7 +64,7 @@ def _newest_queued(runs: list[Run]) -> str:
 
 
 class Waiting:
-    """Runs that wait for their turn or a node, and runs in the hands of silent nodes."""
+    """Plans the queued runs and the runs assigned to unreachable nodes."""
 
     def __init__(
         self,
@@ -105,11 +104,10 @@ class Waiting:
 
     @property
     def node_waits(self) -> NodeWaits:
-        """For the next plan."""
         return self._waits.result()
 
     def commands(self) -> list[AnyCommand]:
-        """Return what to propose, and note when to look again."""
+        """Return the commands to propose, and set `wake_at`."""
         for name in self._state.nodes_with_runs():
             if name in self._silent or name not in self._state.nodes:
                 self._rescue(name)
@@ -133,7 +131,7 @@ class Waiting:
         return found
 
     def _rescue(self, name: str) -> None:
-        """Take pending runs from a silent node; give up its running ones after `lost_after`."""
+        """Reassign an unreachable node's pending runs; mark running ones lost on timeout."""
         gone = name not in self._state.nodes
         lost = gone or self._facts.silent_seconds[name] > self._limits.lost_after_seconds
         for run in self._state.runs_of_node(name):
@@ -156,7 +154,7 @@ class Waiting:
         return end is not None
 
     def _relieve(self, name: str) -> None:
-        """Take from a node that is under pressure what it has not claimed."""
+        """Reassign the unclaimed runs of a node that is under resource pressure."""
         for run in self._state.unclaimed_runs(name):
             self._give_anew(run)
 
@@ -165,7 +163,7 @@ class Waiting:
             self._place(run)
 
     def _give_up_unclaimed(self, name: str) -> None:
-        """End what a node that answers did not claim in its window, as it may not start any more."""
+        """Handle a reachable node's unclaimed runs; those past their window are missed."""
         for run in self._state.unclaimed_runs(name):
             if self._is_too_late(run):
                 self._conclude(
@@ -177,7 +175,7 @@ class Waiting:
                     self._give_anew(run)
 
     def _skip_beside(self, run: Run) -> None:
-        """End what was given out before a node came back with a run of the job that was lost."""
+        """Skip a run that was assigned before a lost run of the same job reconnected."""
         job = self._state.job_version(run.job_id, run.job_version)
         other = running_beside(self._state, run)
         if other and job is not None and self._is_skipped(run, job):
@@ -192,7 +190,7 @@ class Waiting:
                 break
 
     def _expire_approvals(self) -> None:
-        """End the runs that were not approved in time."""
+        """Skip the runs that were not approved in time."""
         expired: list[Run] = []
         for until, run_id in self._state.approval_deadlines():
             if until > self._facts.now:
@@ -222,7 +220,7 @@ class Waiting:
             self._place(run)
 
     def _begin(self, run: Run) -> None:
-        """Let a run begin whose time has come, if that is not too long ago."""
+        """Release a run requested for a later time, unless its start window has passed."""
         job = self._state.jobs.get(run.job_id)
         if job is None or not self._facts.knows_time:
             return
@@ -232,7 +230,7 @@ class Waiting:
             self._begun.append(run.id)
 
     def _gets_locks(self, run: Run) -> bool:
-        """Whether all its locks are free; if not, it waits for them."""
+        """Return whether all of the run's locks are free; otherwise queue it for them."""
         if not self._locks.blocker(run.id, run.locks):
             return True
         self._locks.wait(run.id, run.locks)
@@ -255,9 +253,9 @@ class Waiting:
         return cause is None
 
     def _may_start(self, run: Run, job: Job) -> bool:
-        """Apply the overlap policy to a run that waits, also to one asked for by hand.
+        """Apply the concurrency policy to a queued run, including a manual run.
 
-        Runs of a backfill are outside of it: they have a limit of their own.
+        Backfill runs are exempt, because they have their own limit.
         """
         overlap = gates_of(run).overlap
         if overlap == "own_limit":
@@ -281,13 +279,13 @@ class Waiting:
         return [*overlapping_active_runs(self._state, job, run.id, run.target), *started]
 
     def _is_skipped(self, run: Run, job: Job) -> bool:
-        """Whether it is skipped rather than wait for the job's active run."""
+        """Whether the run is skipped instead of waiting for the job's active run."""
         if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
             return False
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
     def _replace(self, run: Run, job: Job, active: list[Run]) -> None:
-        """End what an earlier tick started; of those that wait only the newest goes on."""
+        """Apply the `replace` policy: kill active runs and keep only the newest queued run."""
         key = (job.id, job.version, overlap_scope(job.spec.target, run.target))
         if key not in self._newest:
             others = overlapping_runs(self._state, job, run.id, run.target)
@@ -312,7 +310,7 @@ class Waiting:
             self._conclude(run, RunState.MISSED, Reason.DELETED)
             return
         if run.reason in WITHOUT_NODE and self._is_too_late(run):
-            # Nobody was there to say so when its window ended; a node that came since is too late.
+            # No plan ran when its window ended, and a node that has appeared since is too late.
             self._miss(run, job, run.reason)
             return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""

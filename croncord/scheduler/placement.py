@@ -1,7 +1,7 @@
-"""Which node a run goes to, given what the leader knows. Pure.
+"""Placement: selection of the node for a run. Pure.
 
-Followers execute; the leader takes a run only when no other node that may run it is up and has reported
-lately. A node whose clock is too far off counts as down for new runs.
+The leader takes a run only if no other eligible node is up and has reported recently. A node with
+too much clock skew counts as down for new runs.
 """
 
 from collections import Counter
@@ -22,14 +22,14 @@ CLOCK_TOLERANCE_MS = 5000
 
 
 class Placed(msgspec.Struct, frozen=True):
-    """A node to run on and the nodes that keep the output."""
+    """The node that executes a run, and the nodes that store its logs."""
 
     node: str
     replicas: tuple[str, ...]
 
 
 class Placer:
-    """Places runs one after another, counting what it has given to each node."""
+    """Places the runs of one plan, counting each placement toward the node's load."""
 
     def __init__(
         self,
@@ -43,11 +43,12 @@ class Placer:
         holding_cpu: frozenset[str] = frozenset(),
         members_of_workers: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
-        """`pressed` are nodes that are up and take no new runs just now.
+        """Take the leader's current view of the nodes.
 
-        `quiet` ones may be dead and get only what nobody else may run.
-        Nodes not in `holding_cpu` get no runs with `limits.cpu_percent`.
-        `members_of_workers` are the members that workers are connected to.
+        - `pressed`: up, but under resource pressure; these get no new runs.
+        - `quiet`: possibly dead; these get only runs that no other node can take.
+        - `holding_cpu`: the only nodes that get runs with `limits.cpu_percent`.
+        - `members_of_workers`: the member that each worker is connected to.
         """
         self._state = state
         self._holding_cpu = holding_cpu
@@ -71,7 +72,7 @@ class Placer:
         )
         self._silent = silent
         self._given: dict[str, list[str]] = {}
-        """Per job, the nodes that this plan gave its runs to."""
+        """By job, the nodes to which this plan has assigned its runs."""
         self._label_loads = dict.fromkeys(state.label_limits, 0)
         for node in state.nodes.values() if self._label_loads else ():
             for label in self._limited(node):
@@ -90,7 +91,7 @@ class Placer:
         return self._matching[key]
 
     def exclusions(self, job: Job, target: str = "") -> str:
-        """Explain which nodes refuse a job that has no eligible node, or why `target` does."""
+        """Explain why the matching nodes, or only `target`, do not accept the job."""
         nodes = (node for node in self._state.nodes.values() if target in ("", node.name))
         return exclusions(job.spec.target, tags_of(self._state, job), nodes)
 
@@ -103,11 +104,10 @@ class Placer:
         return name in self._loads
 
     def place(self, job: Job, run_id: str, *, target: str = "", avoid: str = "") -> Placed | Reason:
-        """Choose a node, or say why there is none.
+        """Choose a node, or return the reason why there is none.
 
-        That is no_target, limit_unsupported, node_down or no_capacity.
-
-        `target` asks for that one node; `avoid` is passed over when another one will do.
+        The reason is no_target, limit_unsupported, node_down or no_capacity. `target` requires that
+        node; `avoid` is used only if there is no alternative.
         """
         found = self.matching(job)
         members = [found[target]] if target in found else [] if target else list(found.values())
@@ -141,7 +141,7 @@ class Placer:
         return Placed(name, choose_replicas(run_id, self._writer(free[name]), self._alive))
 
     def _writer(self, node: Node) -> str:
-        """Return who writes the output of a run on that node: of a worker, a member does."""
+        """Return the member that writes the logs of a run on this node, which may be a worker."""
         if not is_worker(node):
             return node.name
         member = self._members_of_workers.get(node.name, "")
@@ -154,7 +154,7 @@ class Placer:
         return all(self._label_loads[label] < limits[label] for label in self._limited(node))
 
     def _limited(self, node: Node) -> list[str]:
-        """Return the labels of a node that bound how many runs all nodes with them may have."""
+        """Return the node's labels that have a concurrency limit."""
         if not self._label_loads:
             return []
         labels = (f"{key}={value}" for key, value in node.labels.items())

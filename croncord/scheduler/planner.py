@@ -1,8 +1,8 @@
-"""What the leader decides next: pure, from the state, the time and what nodes have reported.
+"""The planner: computes commands from the state, the time and node reports. Pure.
 
-It takes facts and returns commands; `croncord.scheduler.dispatcher` reads the clock, proposes and sleeps.
-Ticks are decided in `croncord.scheduler.ticks`; runs that wait in
-`croncord.scheduler.pending_runs`; this module looks after nodes.
+`croncord.scheduler.dispatcher` reads the clock, proposes the commands and sleeps. Ticks are decided
+in `croncord.scheduler.ticks` and queued runs in `croncord.scheduler.pending_runs`. This module
+marks nodes up and down.
 """
 
 from collections.abc import Iterator
@@ -37,14 +37,14 @@ __all__ = ["Plan", "PlannerInput", "PlannerTimeouts", "assign_along", "plan"]
 
 
 CROWD: Final = 80
-"""So many runs are agreed, claimed and made ready within the usual time."""
+"""Up to this many runs can be committed, claimed and prepared within the normal horizon."""
 CROWD_EARLIER_SECONDS: Final = 1.0
-"""Nodes claim two seconds ahead at the earliest."""
+"""Nodes claim a run at most two seconds ahead."""
 CROWD_LOOK_SECONDS: Final = 3.0
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """What to propose, in this order, and when to plan again at the latest."""
+    """The commands to propose, in order, and the latest time for the next plan."""
 
     commands: tuple[AnyCommand, ...]
     wake_at: datetime
@@ -102,7 +102,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
 def _horizon(
     state: ClusterState, placer: Placer, now: datetime, limits: PlannerTimeouts
 ) -> timedelta:
-    """Return how far ahead to decide: earlier if much is due soon, for agreeing on it takes time."""
+    """Return how far ahead to decide: further before a burst, which takes longer to commit."""
     soon, _ = state.due_jobs(now + timedelta(seconds=CROWD_LOOK_SECONDS), CROWD + 1)
     runs = sum(len(placer.matching(job)) if job.spec.target.every_node else 1 for job in soon)
     earlier_seconds = CROWD_EARLIER_SECONDS if runs > CROWD else 0
@@ -112,10 +112,10 @@ def _horizon(
 def assign_along(
     state: ClusterState, asked: TriggerRun, facts: PlannerInput, limits: PlannerTimeouts
 ) -> tuple[AnyCommand, ...]:
-    """Give a run that is about to be agreed its node, if it will have to wait for nothing else.
+    """Assign a run that is about to be committed, if it has nothing else to wait for.
 
-    For a node that answered just now it is claimed too. Should that die before it starts the script, the run is
-    lost, as if it had died during the script.
+    The run is also claimed if its node has just responded. If that node dies before starting the
+    script, the run is lost, as if the node had died during the script.
     """
     job = state.jobs.get(asked.job_id)
     if job is None or state.run(asked.run_id) is not None or asked.run_at is not None:
@@ -132,7 +132,7 @@ def assign_along(
     node, run_id = placed.node, asked.run_id
     given = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     order = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(given,))
-    # One that was taken for lost may still run: its node knows, and would wait for it.
+    # A lost run may still be running. Only its node knows, and would wait for it.
     is_sure = spec.overlap == "allow" or all(run.job_id != job.id for run in state.lost.values())
     if state.level < 3 or node not in facts.answering or not is_sure:
         return (order,)

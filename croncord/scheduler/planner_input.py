@@ -1,4 +1,4 @@
-"""What the planner works from besides the agreed state."""
+"""Planner inputs other than the replicated state."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -10,60 +10,60 @@ from croncord.scheduler.node_waits import NodeWaits
 
 
 class PlannerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
-    """The planner's own time limits."""
+    """The planner's timeouts and batch size."""
 
     horizon_seconds: float = 1.0
-    """How far ahead ticks are decided, so that all is agreed when their instant comes."""
+    """How far ahead ticks are decided, so that runs are committed before they are due."""
     node_timeout_seconds: float = 5.0
-    """A node that has not reported for so long is down."""
+    """A node that has not reported for this long is down."""
     quiet_after_seconds: float = 2.5
-    """A node that has missed two reports gets no new runs that others may run."""
+    """A node that has missed two reports gets only runs that no other node can take."""
     lost_after_seconds: float = 60.0
-    """What runs on a node that has been silent for so long is lost."""
+    """Runs on a node that has been unreachable for this long are marked lost."""
     late_after_seconds: float = 30.0
-    """A tick decided later than that is a misfire; less is only a late start."""
+    """A tick decided later than this is a misfire; otherwise it is only a late start."""
     idle_seconds: float = 1.0
-    """Plan at least that often."""
+    """Maximum interval between plans."""
     batch: int = 1000
     """Jobs per DecideTicks command."""
 
 
 class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
-    """What the leader knows besides the state."""
+    """The leader's local knowledge: time, term and node reports."""
 
     now: datetime
     term: int
     leader: str
     silent_seconds: Mapping[str, float]
-    """Since each node was heard of; a node that never reported counts from the election."""
+    """Time since each node last reported, or since the election if it never has."""
     quiet: frozenset[str] = frozenset()
     """Nodes that have not reported to this leader yet, or not for a while: they may be dead."""
     offsets_ms: Mapping[str, int] = {}
     """Each node's clock minus the leader's."""
     pressed: Mapping[str, str] = {}
-    """Nodes that take no new runs, and what they are short of."""
+    """Nodes under resource pressure, which take no new runs, and the cause."""
     holding_cpu: frozenset[str] = frozenset()
-    """Nodes that can hold runs to `limits.cpu_percent`, as far as they have reported."""
+    """Nodes that have reported that they can enforce `limits.cpu_percent`."""
     answering: frozenset[str] = frozenset()
-    """Members that answered just now and have finished starting up."""
+    """Members that have just responded and have finished starting up."""
     scripts: Mapping[str, RunningScripts] = {}
     """The scripts that each node last reported as running."""
     members_of_workers: Mapping[str, str] = {}
-    """The members that workers are connected to."""
+    """The member that each worker is connected to."""
     led_since: datetime | None = None
     """When this node was elected."""
     passed_over: tuple[datetime, datetime] | None = None
-    """Time that never was, because the clock was set forward."""
+    """The interval skipped by a forward clock jump."""
     set_back_at: datetime | None = None
-    """When it was noticed that the clock may have been set back; None when that was looked into."""
+    """When a possible backward clock jump was detected; None once it has been handled."""
     knows_time: bool = True
-    """False while it is not known whether the clock was set right or wrong: no tick is decided."""
+    """False while a clock jump is unconfirmed. No ticks are decided then."""
     postponed: frozenset[str] = frozenset()
-    """Ids of jobs whose ticks could not be decided a moment ago; they must not hold up the others."""
+    """IDs of jobs that recently failed to be scheduled; they must not block the others."""
     node_waits: NodeWaits = NodeWaits()
-    """From the last plan: since when the runs whose turn has come have found no node."""
+    """From the previous plan: how long ready runs have waited for a node."""
 
     @property
     def by(self) -> str:
-        """Who decides, as commands say it."""
+        """The actor name for commands."""
         return f"node:{self.leader}"

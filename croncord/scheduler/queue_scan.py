@@ -1,8 +1,8 @@
-"""The queued runs that one plan has to read, in the order of the queue. Pure.
+"""Scan of the queued runs that one plan has to read, in queue order. Pure.
 
-Within a plan, turns, locks and nodes are only taken, never released. When a run has to wait, the later
-runs with the same needs have to wait too, and the scan leaves them out. It still yields those that may
-have to end, so the plan is the same as if it had read every queued run.
+Within a plan, turns, locks and nodes are only taken, never released. When a run has to wait, so do
+later runs with the same needs, and the scan skips them. It still yields those that may have to end,
+so the plan is the same as with a full scan.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +18,7 @@ from croncord.state.state import ClusterState
 
 
 class QueueScan:
-    """Yields runs, and is informed of what happens to each before it yields the next."""
+    """Iterator over queued runs. The caller reports each run's outcome before taking the next."""
 
     def __init__(self, state: ClusterState, waits: NodeWaitClock, now: datetime) -> None:
         self._state = state

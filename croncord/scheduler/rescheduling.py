@@ -1,4 +1,4 @@
-"""Next ticks worked out anew, after the clock was set back behind those that were decided. Pure."""
+"""Recalculation of next ticks after a backward clock jump past ticks already decided. Pure."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -16,11 +16,11 @@ from croncord.state.recent_runs import RECENT_KEPT
 from croncord.state.state import ClusterState
 
 REPEATED_HOURS: Final = 3
-"""As cron has it: what ran no longer than that before its time does not run again."""
+"""As in cron: a tick that ran at most this many hours early does not run again."""
 
 
 def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> RescheduleJobs | None:
-    """Return what is to be taken back, of at most `limit` jobs; None when there is nothing."""
+    """Return the command that reschedules up to `limit` jobs; None if none is needed."""
     if facts.set_back_at is None or state.level < 2:
         return None
     now = facts.now
@@ -44,10 +44,10 @@ def _next_ticks(state: ClusterState, now: datetime) -> Iterator[NextTick]:
 
 
 def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
-    """Let a job go on by the new time.
+    """Return the job's next tick on the corrected clock.
 
-    Ticks come again that lie ahead of it now. A job with few of them, a daily one for instance, does
-    not run again for one that it ran for just before.
+    Ticks that are now in the future are repeated. A job with few ticks, such as a daily job, does
+    not repeat one that it has just run.
     """
     anchor, soon = min(job.anchor, now), now + timedelta(hours=REPEATED_HOURS)
     coming = [*islice(ticks_after(job.spec, job.id, anchor, now), RECENT_KEPT + 1)]

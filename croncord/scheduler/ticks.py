@@ -1,7 +1,7 @@
-"""What becomes of each tick that is due: launch, queue, skip or miss. Pure.
+"""Decides whether each due tick starts, is queued, is skipped or is missed. Pure.
 
-The order of the rules: pause of the job, pause of the cluster, calendars, misfire for what is late, overlap,
-locks, and last whether there is a node.
+Rules apply in this order: job pause, cluster pause, calendars, misfire policy, concurrency policy,
+locks, node availability.
 """
 
 from collections import Counter, defaultdict
@@ -41,16 +41,16 @@ from croncord.state.commands import Decision, JobDecisions
 from croncord.state.state import ClusterState
 
 TICKS_PER_JOB = 100
-"""Ticks of one job decided in one go; after a long outage several rounds follow."""
+"""Maximum ticks of one job per round; a long outage takes several rounds."""
 _CLAIMED_WITHIN = timedelta(seconds=0.5)
 _LOOK_AHEAD = 10_000
-"""Late ticks looked at for one that a calendar lets run."""
+"""Maximum late ticks searched for one that the calendars allow."""
 _QUEUE_LIMITS = {"queue_one": 1, "queue_all": 100, "replace": TICKS_PER_JOB}
-"""Runs that may wait. One that replaces waits until what it replaces is gone."""
+"""Maximum queued runs by policy. A replacing run is queued until the replaced run has ended."""
 
 
 class DueDecisions(msgspec.Struct, frozen=True, kw_only=True):
-    """Decisions for a DecideTicks command, and when to look again."""
+    """Decisions for a DecideTicks command, and the time of the next plan."""
 
     jobs: tuple[JobDecisions, ...]
     wake_at: datetime | None
@@ -71,8 +71,8 @@ def decide_due(
 ) -> DueDecisions:
     """Decide the ticks up to `now + horizon` of about `limit` jobs that are not `postponed`.
 
-    A job that has runs in hand, or needs locks, waits for the tick's own instant, because its
-    overlap policy must see what runs then.
+    A job with locks, or with active runs that it may not overlap, is not decided in advance: its
+    policy must see the runs that are active at the scheduled time.
     """
     now = lateness.now
     due, left_out = state.due_jobs(now + horizon, limit + len(postponed))
@@ -94,7 +94,8 @@ def decide_due(
         except ScheduleError as error:  # for instance a time zone that only other nodes know
             failures[job.id] = error.message
     if left_out is not None and (decided or left_out > now + horizon):
-        # Else the whole batch waits for its instant, and what was left out comes after it.
+        # Otherwise the whole batch waits for its scheduled time, and the remaining jobs come after
+        # it.
         wakes.append(left_out - horizon)
     return DueDecisions(
         jobs=tuple(decided),
@@ -104,7 +105,7 @@ def decide_due(
 
 
 class _Ticking:
-    """Decides the ticks of one job in order, keeping count of what it has launched."""
+    """Decides the ticks of one job in order, counting the runs that it creates."""
 
     def __init__(
         self,
@@ -164,7 +165,8 @@ class _Ticking:
                 break
             batch.append(tick)
         if first == due and (not batch or batch[0] != due):
-            # The zone data or the evaluator changed since this tick was agreed: it still counts.
+            # The time zone data or the evaluator changed after this tick was committed. It still
+            # counts.
             batch.insert(0, due)
         later = chain([next_due], ticks) if next_due is not None else iter(())
         newer: Iterator[datetime] = takewhile(self._lateness.is_late, later)
@@ -190,7 +192,7 @@ class _Ticking:
 
     def _decide_tick(self, tick: datetime, launched: frozenset[datetime]) -> Iterator[Decision]:
         late = self._lateness.is_late(tick)
-        # What is due just now comes after the late ones that are to run first, and not to nothing.
+        # A tick that is due now queues behind the catch-up runs instead of being skipped.
         follows = bool(launched) and waits_for_its_turn(self._job, is_late=True)
         trigger = Trigger.CATCH_UP if late or follows else Trigger.SCHEDULE
         if cause := skip_cause(self._state, self._job, GATES[Source.SCHEDULE], tick):
@@ -248,7 +250,7 @@ class _Ticking:
         if self._lateness.is_late(tick):
             starts_at = max(starts_at, next(self._starts))
         if starts_at > self._lateness.now and self._lateness.is_late(tick):
-            # Its turn comes later; the overlap policy looks at it then.
+            # It starts later, and the concurrency policy is applied then.
             return self._pending(tick, starts_at, trigger, None, target=target, shard=shard)
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)
         waits = waits_for_its_turn(self._job, is_late=is_late)
@@ -293,7 +295,7 @@ class _Ticking:
     def _skip(
         self, tick: datetime, target: str, *, verdict: bool | Reason, is_late: bool
     ) -> Skip | None:
-        """Return the skip that the scripts' real times call for; None leaves the policy's verdict."""
+        """Return the skip based on actual script times; None keeps the policy's verdict."""
         job, deferrals = self._job, self._deferrals
         if self._state.level < 4:
             return None
@@ -333,7 +335,7 @@ class _Ticking:
         return spec.overlap == "allow" and self._queued_scheduled[target] > 0 and not wants_all
 
     def _overlap(self, target: str, *, waits: bool) -> bool | Reason:
-        """Return True to start now, False to wait for what is in hand, or why it is skipped."""
+        """Return True to start now, False to wait for active runs, or the skip reason."""
         policy = self._job.spec.overlap
         active, queued = self._active[target], self._queued[target]
         if policy == "allow" or not active + queued:
@@ -398,5 +400,5 @@ class _Ticking:
 
 
 def _is_paced(run: Run, lateness: Lateness) -> bool:
-    """Whether it is a caught-up run whose turn comes later, which is in nobody's way until then."""
+    """Whether this is a rate-limited catch-up run that is not due yet and blocks no other run."""
     return was_caught_up(run, lateness) and run.attempt == 1 and run.due_at > lateness.now

@@ -1,4 +1,4 @@
-"""Use cases, one class per noun: who may, is it valid, which command."""
+"""Service layer: checks permissions, validates input and proposes commands."""
 
 from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services

@@ -21,7 +21,7 @@ class _CallerQueue:
 
 
 class Slots:
-    """Lets `size` requests work at once, and at most one of each caller.
+    """Allows `size` concurrent requests, at most one per caller.
 
     Callers take turns, so a request waits for at most one request of each other caller.
     """

@@ -1,4 +1,4 @@
-"""What happened, in small: a kind and an id, for pages and scripts that look for themselves."""
+"""Change events for pages and scripts. An event has a kind and an ID; clients fetch details."""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
@@ -26,10 +26,10 @@ _FOR_EVERYBODY = frozenset({"node", "calendar", "cluster"})
 
 
 class EventFeed:
-    """Turns what is agreed into events, once for all who listen.
+    """Converts committed commands to events, once for all listeners.
 
-    Events: `{index, kind: job|run|node|calendar|cluster, ...}` with ids, names and states, in agreed
-    order; and `progress`, which is not agreed on and comes about once a second.
+    Events are `{index, kind: job|run|node|calendar|cluster, ...}` with IDs, names and states, in
+    commit order. `progress` events are not replicated and arrive about once a second.
     """
 
     def __init__(self, replica: Replica) -> None:
@@ -39,7 +39,7 @@ class EventFeed:
         replica.on_status_change(self._status_changed)
 
     def listen(self, listener: EventListener) -> Callable[[], None]:
-        """Call the listener for each event from now on; returns how to stop that."""
+        """Subscribe to all future events. Return the unsubscribe function."""
         key = object()
         self._listeners[key] = listener
 
@@ -49,7 +49,7 @@ class EventFeed:
         return stop
 
     def listen_as(self, caller: Caller, listener: EventListener) -> Callable[[], None]:
-        """Call the listener for each event about what exists for the caller."""
+        """Subscribe to the events that the caller can see."""
 
         def tell(event: Event) -> None:
             if sees_event(self._replica.state, caller, event):
@@ -63,7 +63,7 @@ class EventFeed:
                 self._tell({"index": index} | event)
 
     def tell_progress(self, percents: Mapping[str, float]) -> None:
-        """Tell how far running scripts are: `{kind: progress, id, job, job_id, percent}`."""
+        """Publish the progress of scripts: `{kind: progress, id, job, job_id, percent}`."""
         index = self._replica.status().applied_index
         for run_id, percent in percents.items() if self._listeners else ():
             run = self._replica.state.open_runs.get(run_id)
@@ -131,7 +131,7 @@ def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome)
 def _opened(
     state: ClusterState, command: commands.AnyCommand, known: Iterable[Run]
 ) -> Iterable[Run]:
-    """Yield open runs that came into being beside those that the command names."""
+    """Yield the active runs that the command created in addition to those it names."""
     for row in known:
         if not row.is_open:
             for job in state.jobs_after(row.job):

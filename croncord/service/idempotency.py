@@ -12,10 +12,10 @@ from croncord.state.envelope import REQUEST_ID_BYTES
 
 
 class RepeatableRequest:
-    """A request with an idempotency key. A repetition gives its changes the same request IDs."""
+    """A request with an idempotency key. A retry gives its changes the same request IDs."""
 
     def __init__(self, identity: str) -> None:
-        """Take the scope of the key (caller and operation) together with the key."""
+        """`identity` is the key together with its scope (caller and operation)."""
         self._identity = identity
         self._changes = 0
         self.content = hashlib.sha256()
@@ -28,7 +28,7 @@ class RepeatableRequest:
         return hashlib.blake2b(text.encode(errors="replace"), digest_size=REQUEST_ID_BYTES).digest()
 
     def give_back(self) -> None:
-        """Have the last id given out again: its change was not made and never will be."""
+        """Release the last ID for reuse, because its change will never be committed."""
         self._changes -= 1
 
 

@@ -1,4 +1,4 @@
-"""Support for open pages: batches of changes, and whether a page is the same for equal rights."""
+"""Live page updates: batched changes, and whether users with equal rights can share a page."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -14,7 +14,7 @@ from croncord.state.approval_rules import is_own_request
 from croncord.state.port import Replica
 
 GATHER_SECONDS: Final = 0.1
-"""The first change after a quiet period waits this long for those that follow from it."""
+"""After a quiet period, the first change waits this long for related changes."""
 INTERVAL_SECONDS: Final = 0.5
 INTERVAL_SECONDS_PER_FOLLOWER: Final = 0.02
 """Batches are further apart for many followers, so that the node's work for them stays constant."""
@@ -106,7 +106,7 @@ class LivePages:
         if job_id is None or self._gathered is None or len(self._gathered) >= JOBS_MAX:
             self._gathered = None
         elif event["kind"] == "job" or job_id not in self._gathered:
-            self._gathered[job_id] = event  # only a job's own event says who saw a deleted job
+            self._gathered[job_id] = event  # only job events have a deleted job's tags
         if self._timer is None:
             loop = asyncio.get_running_loop()
             at = max(self._next_at, loop.time() + GATHER_SECONDS)

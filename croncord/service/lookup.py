@@ -1,7 +1,7 @@
-"""Finding what a person named, within their reach; or saying what they may have meant.
+"""Job lookup with permission checks and spelling suggestions.
 
-Every job, and through it every run, calendar use and output, is found here: what a caller's grants do
-not cover is not found, just as what does not exist.
+All access to jobs, and through them to runs, calendar uses and logs, goes through here. A job
+outside the caller's grants is reported as not found.
 """
 
 import difflib
@@ -45,10 +45,10 @@ def find_job(
 def find_job(
     state: ClusterState, caller: Caller, ref: str, act: Scope = "read", *, missing_ok: bool = False
 ) -> Job | None:
-    """Return the job of that id or name, to which the caller may do `act`.
+    """Return the job with this ID or name, and check that the caller may perform `act`.
 
-    Raises NotFound when there is none that the caller sees, Forbidden when it may only be seen, and
-    Conflict when the text is the id of one and the name of another.
+    Raises NotFound if no such job is visible, Forbidden if the action is not allowed, and Conflict
+    if `ref` is the ID of one job and the name of another.
     """
     caller.require_some_job(act)
     named = state.job_named(ref) or state.job_named(composed(ref))
@@ -69,9 +69,9 @@ def find_job(
 
 
 def plainly_named(spec: JobSpec, old: Job | None) -> JobSpec:
-    """Return the definition with new names as they are saved; those that the job had stay as they are.
+    """Normalize the definition's new name and tags; existing ones stay unchanged.
 
-    Programs that split `a, b` at the comma send tags with blanks around them.
+    Clients that split `a, b` at the comma send tags with surrounding spaces.
     """
     name = spec.name if old is not None and old.name == spec.name else composed(spec.name)
     had = old.spec.tags if old is not None else ()
@@ -80,7 +80,7 @@ def plainly_named(spec: JobSpec, old: Job | None) -> JobSpec:
 
 
 def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
-    """Yield what is wrong with names that a definition gives and that the job did not have before."""
+    """Yield the errors in a definition's new name and new tags."""
     if old is None or old.name != spec.name:
         yield from look_alike_errors(spec.name)
         if _LIKE_AN_ID.fullmatch(spec.name):
@@ -91,14 +91,14 @@ def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
 
 
 def sees(caller: Caller, job: Job) -> bool:
-    """Whether the job exists for the caller."""
+    """Whether the job is visible to the caller."""
     if caller.is_limited:
         return not caller.readable_tags.isdisjoint(job.spec.tags)
     return caller.may_job("read", job.spec.tags)
 
 
 def seen_jobs(state: ClusterState, caller: Caller) -> Iterator[Job]:
-    """Yield the jobs that exist for the caller at the time of the call, oldest first."""
+    """Iterate over a snapshot of the jobs that the caller can see, oldest first."""
     return iter(jobs_of(state, job_ids_in_reach(state, caller)))
 
 
@@ -110,7 +110,7 @@ def jobs_of(state: ClusterState, job_ids: frozenset[str] | None) -> list[Job]:
 
 
 def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
-    """Whether what belongs to that job exists for the caller; of a deleted job only unlimited ones see it."""
+    """Whether the job's data is visible. Limited callers cannot see that of deleted jobs."""
     if not caller.is_limited:
         return True
     job = state.jobs.get(job_id)
@@ -118,12 +118,12 @@ def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
 
 
 def is_own_trial(caller: Caller, run: Run) -> bool:
-    """Whether it is the caller's trial: theirs to see and to end, though there is no job that says so."""
+    """Whether this is the caller's test run, which they can see and kill even without a job."""
     return run.trigger is Trigger.TRIAL and run.by == caller.name
 
 
 def job_ids_in_reach(state: ClusterState, caller: Caller) -> frozenset[str] | None:
-    """Return the ids of all jobs that the caller sees; None for no limit."""
+    """Return the IDs of the jobs that the caller can see; None for all jobs."""
     return state.tagged.with_any(caller.readable_tags) if caller.is_limited else None
 
 
@@ -149,7 +149,7 @@ def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collect
 
 
 def may_use_secret(caller: Caller, secret: Secret) -> bool:
-    """Whether the caller may name the secret in some job: of those with its tags there are theirs."""
+    """Whether the caller can edit some job that is allowed to use the secret."""
     if not secret.tags:
         return caller.may_some_job("edit")
     return any(caller.may_job("edit", [tag]) for tag in secret.tags)

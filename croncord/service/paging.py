@@ -1,6 +1,7 @@
-"""Lists in pages: a limit, and a cursor that says where the next page begins.
+"""Cursor-based pagination.
 
-A cursor is the sort key and id of the last entry seen, so pages stay right while entries come and go.
+A cursor holds the sort key and ID of the last entry, so pages stay correct while entries are added
+and removed.
 """
 
 import base64
@@ -22,14 +23,13 @@ LIMIT_MAX = 1000
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):
-    """A place in a sorted list: entries without a key come last in either direction."""
+    """A position in a sorted list. Entries without a key come last in either direction."""
 
     key: Key
     id: str
 
 
 def check_limit(limit: int) -> None:
-    """Raise Invalid unless the limit is one a page may have."""
     if not 1 <= limit <= LIMIT_MAX:
         raise Invalid([FieldError("limit", f"must be an integer from 1 to {LIMIT_MAX}")])
 
@@ -41,9 +41,9 @@ def page(
     limit: int,
     cursor: str,
 ) -> tuple[list[T], str | None]:
-    """Sort (key, id, value) and return the values after the cursor, and the next page's cursor.
+    """Sort (key, id, value) entries. Return the values after the cursor and the next cursor.
 
-    The keys must be of one kind and the ids unique. Raises Invalid when the cursor is not ours.
+    The keys must be of one type and the IDs unique. Raises Invalid for an invalid cursor.
     """
     check_limit(limit)
     keyed: list[Any] = []
@@ -69,9 +69,9 @@ def page(
 def page_in_order(
     follow: Callable[[Position | None], Iterator[tuple[Key, str, T]]], *, limit: int, cursor: str
 ) -> tuple[list[T], str | None]:
-    """Return a page as `page` does, of a list that is kept in order: the cost is that of the page.
+    """Like `page`, for a list that is already sorted; the cost depends only on the page size.
 
-    `follow` yields the entries that come after a position, or all of them.
+    `follow` yields the entries after a position, or all entries for None.
     """
     check_limit(limit)
     entries = list(islice(follow(_decode(cursor) if cursor else None), limit + 1))
@@ -106,7 +106,7 @@ def _decode(cursor: str) -> Position:
 
 
 def bad_cursor() -> Invalid:
-    """Return the error for a cursor that another list gave, or none."""
+    """Return the error for a cursor that is malformed or belongs to another list."""
     return Invalid(
         [FieldError("cursor", "is not a valid cursor for this list; omit it to get the first page")]
     )

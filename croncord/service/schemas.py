@@ -33,11 +33,11 @@ _LISTED_MAX: Final = 500
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of all answers."""
+    """Base class of all response schemas."""
 
     @classmethod
     def of(cls, value: object, **more: Any) -> Self:
-        """Return it with `more`, and all else from the fields of a value that have the same names."""
+        """Build a view from `more`, copying the other fields from `value` by name."""
         for name in cls.__struct_fields__:
             if name not in more:
                 field = getattr(value, name)
@@ -71,33 +71,31 @@ class PlacementView(View, frozen=True, kw_only=True):
     """
 
     matching: list[str]
-    """Those that its target names, by name."""
     available: list[str]
-    """Those of them that are up, not draining, and have room."""
     total: int
-    """All nodes of the cluster."""
+    """Number of nodes in the cluster."""
     text: str
 
 
 class JobFacts(View, frozen=True, kw_only=True):
-    """What the cluster adds to a job's definition; read only."""
+    """Read-only fields that the cluster adds to a job definition."""
 
     id: str
     version: int
     state: str
     """`paused`, `running`, `waiting`, or the state of the last run."""
     next_run: Time | None
-    """The next tick that its calendars let run, or an earlier time at which somebody wants a run."""
+    """The next scheduled time that its calendars allow, or an earlier delayed manual run."""
     last_run: LastRun | None
     running: int
-    """Open runs: running, or waiting for their turn."""
+    """Number of active (queued or running) runs."""
     created_at: Time
     updated_at: Time
     updated_by: str
     script_sha256: str
     script_bytes: int
     placement: PlacementView | None
-    """Which nodes match now; null in lists."""
+    """Null in lists."""
 
 
 class LogView(View, frozen=True, kw_only=True):
@@ -109,14 +107,14 @@ class LogView(View, frozen=True, kw_only=True):
     sha256: str
     complete: bool
     recovered: str
-    """`quorum` or `partial` when its node was lost and the others agreed on what they have."""
+    """`quorum` or `partial` if the run's node was lost and the log was recovered from replicas."""
     copies: list[str] | None
-    """Nodes that said they hold it; null in lists, where nobody was asked."""
+    """Nodes that confirmed they have a copy. Null in lists, which do not query the nodes."""
     unavailable: str | None
     """Why no node provides it: `deleted` to free disk space or by retention, `lost` on all nodes, or
     `unreachable` while a node that may have it is down. Null if it is available, and in lists."""
     confirmed_bytes: int | None
-    """So much of it is on disk on a majority of the nodes that keep it; null in lists."""
+    """Bytes on disk on a majority of the log's replicas. Null in lists."""
 
 
 class FilesView(View, frozen=True, kw_only=True):
@@ -128,7 +126,6 @@ class FilesView(View, frozen=True, kw_only=True):
     count: int
     bytes: int
     left_out: int
-    """So many were not kept."""
 
 
 class Messages(View, frozen=True, kw_only=True):
@@ -163,13 +160,12 @@ class ApprovalView(View, frozen=True, kw_only=True):
     """
 
     role: str
-    """Of who may give it: `operator` or `admin` of the job."""
+    """Role required to approve: `operator` or `admin` of the job."""
     asked_by: str
-    """Who may not."""
+    """The requester, who cannot approve the run."""
     until: Time
-    """Then the run is skipped."""
     by: str
-    """Who gave it; empty for nobody yet."""
+    """The approver; empty until the run is approved."""
     at: Time | None
 
 
@@ -209,17 +205,17 @@ class RunView(View, frozen=True, kw_only=True):
     reason: str | None
     by: str
     is_later: bool
-    """Whether it waits for a time that somebody asked for."""
+    """Whether this is a manual run that waits for its requested start time."""
     detail: str
     unusual: str
-    """How it is far from what is usual for the job: `took 4 s; 18 of the last 20 took 9 to 11 min`."""
+    """Anomaly description, such as `took 4 s; 18 of the last 20 took 9 to 11 min`."""
     environment: dict[str, str]
-    """Its parameters, and variables for this run only."""
+    """Parameters and variables set for this run only."""
     secrets: list[str]
     """Names of its secret parameters; their values are never shown."""
     given: dict[str, str]
-    """Names of the files that it was started with, by parameter. As `PARAMETER/NAME` they are among the
-    run's files of attempt 0."""
+    """Input file names by parameter. They are listed as `PARAMETER/NAME` in the files of attempt
+    0."""
     approval: ApprovalView | None
     upstream: str
     """The run of the upstream job that triggered this run."""
@@ -229,21 +225,21 @@ class RunView(View, frozen=True, kw_only=True):
     """The run that this run repeats and supersedes."""
     fire_dependents: bool
     backfill: str
-    """Which backfill it belongs to."""
+    """Backfill ID."""
     locks: list[str]
-    """Held from the assignment to the end."""
+    """Held from assignment until the run ends."""
     target: str
     shard_index: int
     shard_count: int
     node: str | None
     replicas: list[str]
-    """Nodes that are to keep the output, the executing one first."""
+    """Nodes that should store the logs, starting with the executing node."""
     attempt: int
     attempts: list[AttemptView]
     fence: int
     decided_at: Time
     decided_by: str
-    """`node:n1` for the leader that decided it, or who asked."""
+    """The leader that scheduled the run, such as `node:n1`, or the requester."""
     decided_term: int
     assigned_at: Time | None
     assigned_by: str
@@ -254,9 +250,9 @@ class RunView(View, frozen=True, kw_only=True):
     ended_by: str
     ended_term: int
     lost_at: Time | None
-    """When it was given up as lost, if its node came back with it since."""
+    """When the run was marked lost, if its node has since reconnected."""
     reconnected_at: Time | None
-    """When its node came back with it."""
+    """When the node reconnected with the run."""
     lateness_ms: int | None
     duration_ms: int | None
     exit_code: int | None
@@ -269,16 +265,15 @@ class RunView(View, frozen=True, kw_only=True):
     messages: Messages
     excerpt: str
     waits_for: str
-    """Why a pending run does not run yet; told when one run is asked for."""
+    """Why a queued run has not started. Set only when a single run is requested."""
 
 
 def iso(instant: datetime | None) -> str | None:
-    """Return an instant as the API writes it, None for none."""
     return None if instant is None else iso_utc(instant)
 
 
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
-    """Return the definition as a person would send it."""
+    """Return the job definition in request format."""
     fields: Json = write_fields(spec)
     drop_unset(spec, fields)
     fields["schedule"] = spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule)
@@ -340,13 +335,13 @@ def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[st
 
 
 class ListedSpecs:
-    """Definitions as lists show them, kept: a page is asked for again whenever one of its jobs runs."""
+    """Cache of job definitions for lists, which reload whenever one of their jobs runs."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[JobSpec, Json]] = {}
 
     def of(self, job: Job) -> Json:
-        """Return the definition without its script. Read only."""
+        """Return the definition without its script. Do not modify the result."""
         known = self._known.get(job.id)
         if known is None or known[0] is not job.spec:
             if len(self._known) >= _LISTED_MAX:
@@ -358,7 +353,7 @@ class ListedSpecs:
 def facts_json(
     job: Job, state: ClusterState, *, next_run: datetime | None, where: PlacementView | None = None
 ) -> Json:
-    """Return what the cluster adds to a job's definition; answers have them side by side."""
+    """Return the `JobFacts` fields, which responses merge with the job definition."""
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
     facts = JobFacts.of(
         job,
@@ -384,10 +379,11 @@ def run_json(
     confirmed_bytes: int | None = None,
     waits_for: str = "",
 ) -> Json:
-    """Return a run; `log` replaces what the row says of the output, while that still grows.
+    """Return a run in API format.
 
-    `copies` has the output of the last attempt, `earlier_copies` that of each attempt before it.
-    `absences` has the reason, by attempt, why a log has no copy.
+    `log` overrides the run record's log metadata while the log is still growing. `copies` lists the
+    nodes with the last attempt's log, and `earlier_copies` does so for each earlier attempt.
+    `absences` maps attempt numbers to the reason why a log is unavailable.
     """
     wheres = earlier_copies or [None] * len(run.attempts)
     view = RunView.of(

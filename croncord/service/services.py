@@ -1,4 +1,4 @@
-"""All services around one replica, built once by the daemon."""
+"""Service container for one replica, built once by the daemon."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -58,7 +58,7 @@ from croncord.state.port import Replica
 
 
 class Services:
-    """Where people and programs ask for things."""
+    """The application services behind the HTTP API and the web UI."""
 
     def __init__(
         self,
@@ -82,10 +82,11 @@ class Services:
         peer_answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
         policy: SecurityPolicy | None = None,
     ) -> None:
-        """Take the ports; `authority` signs the certificate that every node must have, if it must.
+        """Build the services.
 
-        `ca_with_key` is the CA of a node with automatic TLS. `freeze` has this node stand still for a
-        drill. `peer_answers` are what other nodes say while this one hears no leader.
+        `authority` returns the CA that signs node certificates, if they are required. `ca_with_key`
+        is the CA of a node with automatic TLS. `freeze` suspends this node for a drill.
+        `peer_answers` returns the status of other nodes while this node has no leader.
         """
         state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
@@ -175,13 +176,13 @@ class Services:
         self.timeline = TimelineService(state_client, ledger)
 
     def watch_as(self, caller: Caller, listener: EventListener) -> Callable[[], None]:
-        """Call the listener for each event that the caller may know of; returns how to stop that."""
+        """Subscribe to the events that the caller may see. Return an unsubscribe function."""
         return self._events.listen_as(caller, listener)
 
     def watch(self, listener: EventListener) -> Callable[[], None]:
-        """Call the listener for each event, on behalf of the node itself; returns how to stop that."""
+        """Subscribe to all events, for the node's own use. Return an unsubscribe function."""
         return self._events.listen(listener)
 
     def tell_progress(self, percents: Mapping[str, float]) -> None:
-        """Pass on to those who watch how far running scripts are, by run id."""
+        """Publish the progress of running scripts, by run ID."""
         self._events.tell_progress(percents)

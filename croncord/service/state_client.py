@@ -1,8 +1,8 @@
-"""Reading and changing the agreed state on behalf of a person.
+"""Reads and changes the replicated state on behalf of a caller.
 
-A read waits until this node has applied all that was agreed before; without a leader it is answered
-from this node's own copy, and `read_note` records that so the response can say so. A change is
-one command; a refusal becomes an exception.
+A read waits until this node has applied all previously committed entries. Without a leader it uses
+the local copy, and `read_note` records that so the response can report it. A change is one command,
+and a rejection is raised as an exception.
 """
 
 import functools
@@ -46,18 +46,18 @@ BARRIER_SECONDS = 3.0
 BEHIND_SECONDS = 5.0
 _RETRY_SECONDS = 0.1
 _FRESH: Final = timedelta(seconds=0.05)
-"""A change that follows so soon on what the same request read needs not wait to be up to date again."""
+"""A change this soon after a read in the same request needs no second read barrier."""
 
 
 class ReadNote:
-    """Where a request learns how its reads were answered."""
+    """Records whether a request was served from possibly stale local state."""
 
     def __init__(self) -> None:
         self.own_copy = False
 
 
 read_note: ContextVar[ReadNote | None] = ContextVar("read_note", default=None)
-"""Set by a door before it calls the services, when it wants to know."""
+"""Optionally set by the HTTP layer before it calls the services."""
 
 _KINDS: Final[Mapping[str, type[CronCordError]]] = MappingProxyType(
     {
@@ -67,26 +67,26 @@ _KINDS: Final[Mapping[str, type[CronCordError]]] = MappingProxyType(
         "malformed": Malformed,
     }
 )
-"""What a refusal means that needs no hint."""
+"""Exception classes for the rejection codes that need no hint."""
 
 
 caller_check: ContextVar[Callable[[], None] | None] = ContextVar("caller_check", default=None)
-"""Set by a door: raises when who asked may not do any more what they might when the request came."""
+"""Set by the HTTP layer. Raises if the caller has lost permissions since the request arrived."""
 
 _own_read: ContextVar[tuple[Callable[[], None] | None, datetime] | None] = ContextVar(
     "own_read", default=None
 )
-"""The check of the request that read last in this task, and since when what it read is up to date."""
+"""The `caller_check` of the last request that read in this task, and the time of its barrier."""
 
 _own_term: ContextVar[int] = ContextVar("own_term", default=0)
-"""Set while a leader makes a change from its own copy: the change counts in that term only."""
+"""Set while a leader makes a change without a barrier. The change is valid only in that term."""
 
 caller_address: ContextVar[str] = ContextVar("caller_address", default="")
-"""Set by a door: where the request came from on whose behalf things are changed."""
+"""Set by the HTTP layer: the client address of the current request."""
 
 
 class StateClient:
-    """The replica and the clock, as the services use them."""
+    """The services' interface to the replica and the clock."""
 
     def __init__(
         self,
@@ -102,28 +102,28 @@ class StateClient:
 
     @property
     def state(self) -> ClusterState:
-        """This node's copy; read only."""
+        """This node's local copy. Do not modify it."""
         return self.replica.state
 
     def now(self) -> datetime:
-        """Return the time to stamp a command with."""
+        """Return the timestamp for a command."""
         return to_milliseconds(self.clock.now())
 
     def leader(self) -> str | None:
-        """Return who leads, None when nobody with a majority does as far as this node knows."""
+        """Return the leader's name, or None if this node knows of no leader with a quorum."""
         status = self.replica.status()
         return status.leader if status.has_quorum or status.leader != status.name else None
 
     def admin_token_of(self, by: str) -> str:
-        """Return this node's name if `by` is its local admin token and commands can say so."""
+        """Return this node's name if `by` is its local admin token (feature level 4 and up)."""
         is_named = by == ADMIN_TOKEN_ACTOR and self.state.level >= 4
         return self.replica.status().name if is_named else ""
 
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
-        """Return the state to answer from: up to date, or the own copy when nothing leads.
+        """Return up-to-date state, or the local copy if there is no leader.
 
-        With `for_change`, in what is marked `again_if_deposed`, a leader does not ask the others whether it
-        still leads: the change tells.
+        With `for_change`, inside a function decorated with `again_if_deposed`, a leader skips the
+        read barrier: the proposal itself detects lost leadership.
         """
         if for_change:
             _own_term.set(self.replica.own_term())
@@ -146,15 +146,15 @@ class StateClient:
     async def propose(
         self, build: Callable[[datetime], AnyCommand], *, draws_secret: bool = False
     ) -> Any:
-        """Propose what `build` makes of the time and return the outcome's value.
+        """Propose the command that `build` returns for the current time and return its result.
 
-        A request that is repeated under its idempotency key gets the outcome it had at first,
-        unless the command holds a secret that was drawn anew: then it is a change of its own.
+        A retry with the same idempotency key gets the original outcome, unless `draws_secret` is
+        set: a command with a newly generated secret is always a separate change. While due runs are
+        still being scheduled, the command is rebuilt and retried for up to 5 seconds. The caller's
+        permissions are checked again after a read barrier, because a stalled node may have missed a
+        revocation.
 
-        While ticks that were due are still being decided it is built and proposed again, for up to
-        5 seconds. Who asks is looked at again once this node knows all that was agreed before: one that
-        stood still has not heard who lost their rights meanwhile. Raises what the refusal means,
-        NoLeader, OutcomeUnknown.
+        Raises the error for a rejection, NoLeader or OutcomeUnknown.
         """
         give_up_at = self.clock.monotonic() + BEHIND_SECONDS
         request = None if draws_secret else repeatable.get()
@@ -205,7 +205,7 @@ class StateClient:
 
     def _has_just_read(self) -> bool:
         check, asked_at = _own_read.get() or (None, self.clock.now())
-        # By the time that goes on while a machine sleeps.
+        # Use the wall clock, which keeps advancing while the machine is suspended.
         is_fresh = timedelta() <= self.clock.now() - asked_at < _FRESH
         return check is caller_check.get() and is_fresh
 
@@ -213,7 +213,7 @@ class StateClient:
 def again_if_deposed(
     change: Callable[_Given, Awaitable[_Made]],
 ) -> Callable[_Given, Awaitable[_Made]]:
-    """Have a change that reads `for_change` made anew, once, when this node did not lead any more."""
+    """Retry a change that reads with `for_change` once if this node has lost leadership."""
 
     @functools.wraps(change)
     async def made(*args: _Given.args, **fields: _Given.kwargs) -> _Made:
@@ -241,7 +241,7 @@ def require_replicable(command: AnyCommand) -> None:
 
 
 def error_of(refusal: Refusal) -> CronCordError:
-    """Return the error that a refusal means."""
+    """Convert a rejection to an exception."""
     if refusal.field == "idempotency_key":
         return key_reused()
     if refusal.code == "invalid":

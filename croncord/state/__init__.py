@@ -1,1 +1,1 @@
-"""The replicated state machine: commands, one `*_apply` per noun, the state, its snapshot."""
+"""The replicated state machine: state, commands, `*_apply` handlers and snapshots."""

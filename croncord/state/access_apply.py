@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about tokens, users, sessions and links do to the state."""
+"""Command handlers for tokens, users, sessions and one-time links."""
 
 import msgspec
 
@@ -26,7 +26,6 @@ ENDED_KEPT = 1000
 
 
 def put_token(state: ClusterState, command: PutToken) -> Outcome:
-    """Store a token."""
     token = command.token
     if state.level >= 4 and token.created_by:
         token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
@@ -35,18 +34,18 @@ def put_token(state: ClusterState, command: PutToken) -> Outcome:
 
 
 def revoke_token(state: ClusterState, command: RevokeToken) -> Outcome:
-    """Remove a token."""
     token = state.tokens.pop(command.token_id, None)
     if token is None:
         return refuse("not_found", "no such token")
     if state.level >= 2 and all(other.name != token.name for other in state.tokens.values()):
-        state.views.pop(f"token:{token.name}", None)  # not for the next one of that name
+        state.views.pop(
+            f"token:{token.name}", None
+        )  # a future token with this name must not inherit them
     drop_join_tokens_of(state, f"token:{token.name}")
     return Outcome(token)
 
 
 def rotate_token(state: ClusterState, command: RotateToken) -> Outcome:
-    """Replace a token's secret."""
     token = state.tokens.get(command.token_id)
     if token is None:
         return refuse("not_found", "no such token")
@@ -61,7 +60,6 @@ def rotate_token(state: ClusterState, command: RotateToken) -> Outcome:
 
 
 def put_user(state: ClusterState, command: PutUser) -> Outcome:
-    """Create or replace a user."""
     if command.expect_new and command.user.name in state.users:
         return refuse(
             "conflict",
@@ -84,7 +82,7 @@ def _put_user(state: ClusterState, user: User) -> Outcome:
 
 
 def admit_user(state: ClusterState, command: AdmitUser) -> Outcome:
-    """Create or update who has that account; a name that somebody else has here stays theirs."""
+    """Create or update the user of an SSO account. Rejects a name that another user has."""
     user = state.user_with(command.account)
     if user is None:
         if command.name in state.users:
@@ -105,7 +103,7 @@ def admit_user(state: ClusterState, command: AdmitUser) -> Outcome:
 
 
 def change_password(state: ClusterState, command: ChangePassword) -> Outcome:
-    """Replace the password, if it is still the one that was known."""
+    """Replace the password, unless it has changed since it was verified."""
     user = state.users.get(command.name)
     if user is None:
         return refuse(
@@ -124,19 +122,21 @@ def change_password(state: ClusterState, command: ChangePassword) -> Outcome:
 
 
 def remove_user(state: ClusterState, command: RemoveUser) -> Outcome:
-    """Remove a user."""
     user = state.users.pop(command.name, None)
     if user is None:
         return refuse("not_found", "no such user")
-    state.views.pop(f"user:{command.name}", None)  # not for the next one of that name
+    state.views.pop(
+        f"user:{command.name}", None
+    )  # a future token with this name must not inherit them
     drop_join_tokens_of(state, f"user:{command.name}")
     return Outcome(user)
 
 
 def end_session(state: ClusterState, command: EndSession) -> Outcome:
-    """Remember the session until its cookie expires, and forget those that did.
+    """Record a signed-out session until its cookie expires, and prune expired records.
 
-    The last ones are kept all the same: by a clock that is ahead for a while all have expired.
+    The newest records are kept regardless, because a clock that is temporarily ahead makes all of
+    them look expired.
     """
     expired = [key for key, until in state.ended_sessions.items() if until <= command.at]
     kept = ENDED_KEPT if state.level >= 2 else 0
@@ -147,7 +147,7 @@ def end_session(state: ClusterState, command: EndSession) -> Outcome:
 
 
 def end_sessions(state: ClusterState, command: EndSessions) -> Outcome:
-    """Make all cookies of a user worthless."""
+    """Invalidate all session cookies of a user."""
     user = state.users.get(command.name)
     if user is None:
         return refuse("not_found", "no such user")
@@ -157,7 +157,7 @@ def end_sessions(state: ClusterState, command: EndSessions) -> Outcome:
 
 
 def end_all_sessions(state: ClusterState, command: EndAllSessions) -> Outcome:
-    """Make all cookies and links worthless, and forget those that were before."""
+    """Invalidate all session cookies and links, and clear the sign-out records."""
     state.session_key = command.session_key
     state.ended_sessions.clear()
     state.links.clear()
@@ -165,7 +165,7 @@ def end_all_sessions(state: ClusterState, command: EndAllSessions) -> Outcome:
 
 
 def put_link(state: ClusterState, command: PutLink) -> Outcome:
-    """Store a link and drop those that expired."""
+    """Store a one-time link and prune the expired ones."""
     for key, link in list(state.links.items()):
         if link.expires_at <= command.at:
             del state.links[key]
@@ -174,7 +174,6 @@ def put_link(state: ClusterState, command: PutLink) -> Outcome:
 
 
 def use_link(state: ClusterState, command: UseLink) -> Outcome:
-    """Spend a link."""
     link = state.links.pop(command.sha256, None)
     if link is None or link.expires_at <= command.at:
         return refuse(

@@ -1,8 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands about who may do what: users, tokens, sessions, links, secrets.
-
-`croncord.state.commands` puts them, as `AccessCommand`, among all others.
-"""
+"""Access control commands: users, tokens, sessions, one-time links and secrets."""
 
 from croncord.domain.auth.credentials import (
     Account,
@@ -19,20 +16,23 @@ from croncord.state.command import Command
 
 
 class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
-    """Create a secret or replace it; its value is sealed."""
+    """Create or replace a secret. The value is already encrypted."""
 
     secret: Secret
 
 
 class DeleteSecret(Command, frozen=True, kw_only=True, tag="DeleteSecret"):
-    """Remove a secret; refused while a job names it, unless forced."""
+    """Remove a secret. Rejected while a job uses it, unless forced."""
 
     name: str
     force: bool = False
 
 
 class Resealed(Value, frozen=True, kw_only=True):
-    """A sealed value before and after; see `croncord.state.sealed_values` for its name."""
+    """A ciphertext before and after re-encryption.
+
+    See `croncord.state.sealed_values` for the format of `name`.
+    """
 
     name: str
     old: bytes
@@ -40,7 +40,7 @@ class Resealed(Value, frozen=True, kw_only=True):
 
 
 class Reseal(Command, frozen=True, kw_only=True, tag="Reseal"):
-    """Replace sealed values by the same ones under another key, where nobody has set them since."""
+    """Replace ciphertexts with re-encrypted ones, skipping values that have changed since."""
 
     key_id: str
     values: tuple[Resealed, ...]
@@ -59,7 +59,7 @@ class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
 
 
 class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
-    """Give an API token another secret; the old one is worthless."""
+    """Replace an API token's secret, invalidating the old one."""
 
     token_id: str
     sha256: str
@@ -87,7 +87,7 @@ class RecordThrottling(Command, frozen=True, kw_only=True, tag="RecordThrottling
 
 
 class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
-    """Give a job a secret address."""
+    """Add a webhook or ping URL to a job."""
 
     needs_level = 2
 
@@ -96,7 +96,7 @@ class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
 
 
 class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAddress"):
-    """Make a secret address of a job worthless."""
+    """Revoke a job's webhook or ping URL."""
 
     needs_level = 2
 
@@ -105,32 +105,32 @@ class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAdd
 
 
 class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
-    """Create a user or replace one. `expect_new` refuses a taken name."""
+    """Create or replace a user. With `expect_new`, an existing name is rejected."""
 
     user: User
     expect_new: bool = False
     must_exist: bool = False
-    """Refuse to create: the user may have been removed since they were read."""
+    """Do not create the user, who may have been removed since the read."""
 
 
 class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
-    """Create the person whom an identity provider vouches for, or bring them up to date."""
+    """Create or update a user who was authenticated by an identity provider."""
 
     name: Name
-    """Taken the first time only: who has that account keeps the name they have here."""
+    """Used only on creation. An existing user keeps their name."""
     account: Account
     role: Role
     grants: Grants = ()
 
 
 class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
-    """Replace a user's password, and nothing else of the user; ends their sessions."""
+    """Replace only a user's password, which ends their sessions."""
 
     name: Name
     known: str
-    """Digest of the password that was shown to be known; refused when it is not theirs any more."""
+    """Hash of the verified old password. The command is rejected if it is no longer current."""
     password: str
-    """Digest of the new one."""
+    """Hash of the new password."""
 
 
 class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
@@ -140,10 +140,10 @@ class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
 
 
 class EndSession(Command, frozen=True, kw_only=True, tag="EndSession"):
-    """End one session; its cookie would have been good until then."""
+    """End one session. `until` is the expiry of its cookie."""
 
     session: str
-    """Digest of its id."""
+    """Digest of the session ID."""
     until: Instant
 
 
@@ -154,22 +154,22 @@ class EndSessions(Command, frozen=True, kw_only=True, tag="EndSessions"):
 
 
 class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
-    """End every session and one-time link there is, whoever began it and with whatever."""
+    """Invalidate all sessions and one-time links in the cluster."""
 
     needs_level = 2
 
     session_key: bytes
-    """Replaces the one that cookies are signed with."""
+    """The new cookie signing key."""
 
 
 class PutLink(Command, frozen=True, kw_only=True, tag="PutLink"):
-    """Make a one-time sign-in link; those that expired are dropped."""
+    """Create a one-time sign-in link and prune the expired ones."""
 
     link: Link
 
 
 class UseLink(Command, frozen=True, kw_only=True, tag="UseLink"):
-    """Spend a one-time link. Only the first use is accepted, and only before it expires."""
+    """Redeem a one-time link. Only the first use before it expires is accepted."""
 
     sha256: str
 

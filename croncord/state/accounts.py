@@ -18,11 +18,11 @@ def find_account(state: ClusterState, name: str) -> User | Token | None:
 
 
 def owners_of(state: ClusterState, name: str) -> tuple[str, ...]:
-    """Return whom a name counts as. Two names with a common owner are the same person.
+    """Return the owners of a user or token. Names with a common owner count as one user.
 
-    A token counts as the accounts that received its secret, followed back through other tokens to
-    users or the local admin token. For tokens from below feature level 4, only existing tokens can
-    be followed.
+    A token's owners are the accounts that received its secret, traced back through other tokens to
+    users or the local admin token. For tokens created below feature level 4, only tokens that still
+    exist can be traced.
     """
     seen = {name}
     token = find_account(state, name)
@@ -47,7 +47,7 @@ def operator_tags(account: User | Token) -> tuple[str, ...] | None:
 def lost_permission(
     state: ClusterState, name: str, job: Job, *, since: datetime, now: datetime
 ) -> str:
-    """Say why an account that could run a job at `since` no longer can; empty if it still can."""
+    """Return why an account that could run a job at `since` no longer can; empty if it can."""
     if name == ADMIN_TOKEN_ACTOR or not name.startswith(("user:", "token:")):
         return ""
     account = find_account(state, name)

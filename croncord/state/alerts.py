@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What is told of jobs: from a final row, or from time that passed, to deliveries in the state.
+"""Queues notifications for finished runs, missed deadlines and other alerts.
 
-Decided where the row becomes final, by the rules of `croncord.domain.notifications.routing`: a change of leader can
-neither lose nor double it.
+The rules of `croncord.domain.notifications.routing` are applied in the same command that finalizes
+the run record, so a leader change cannot lose or duplicate a notification.
 """
 
 from collections.abc import Iterable
@@ -26,7 +26,7 @@ from croncord.state.notify_commands import Deadline, MissedDeadline
 from croncord.state.state import ClusterState
 
 PENDING_MAX = 5000
-"""Deliveries that wait; one more and the oldest is dropped."""
+"""Maximum queued deliveries. Beyond it, the oldest is dropped."""
 FINISHED_KEPT = 500
 EXCERPT_CHARACTERS = 1000
 _DETAIL_CHARACTERS = 500
@@ -36,7 +36,7 @@ _NOTHING = Watch()
 
 
 def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
-    """Make the notices that a row which became final calls for."""
+    """Update the job's alert state and queue the notifications for a finished run."""
     job = state.jobs.get(row.job_id)
     if job is None:
         return
@@ -79,9 +79,10 @@ def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
 def _notify_dropped(
     state: ClusterState, job: Job, notice: Notice, at: datetime, *, may_merge: bool
 ) -> None:
-    """Queue a `missed` notification, or count it in an unsent one of this minute with the same cause.
+    """Queue a `missed` notification, or merge it into an unsent one.
 
-    The first one after a recovery is never merged, so that it arrives after the recovery.
+    Only notifications with the same minute and cause are merged. The first one after a recovery is
+    never merged, so that it arrives after the recovery.
     """
     minute = at.replace(second=0, microsecond=0)
     cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
@@ -124,7 +125,7 @@ def _of_row(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
 def tell_of_alarm(
     state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
 ) -> None:
-    """Make the notices of a run that takes too long, for its deadline too, or else of a job that is late."""
+    """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
     if run is not None:
         notice = _of_row(run, job, at, kind="too_long")
         if deadline is not None:
@@ -169,7 +170,7 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
         late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
         scopes = {overlap_scope(job.spec.target, run.target) for run in late}
         scopes |= {it.scope for it in settled if it.due == missed.due}
-        # A skipped run never comes; the run that it gave way to ends the alert when it succeeds.
+        # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
         was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
         due = None if was_skipped else missed.due
         for scope in sorted(scopes or {""}):
@@ -196,7 +197,7 @@ def _of_deadline(state: ClusterState, job: Job, missed: MissedDeadline, at: date
 
 
 def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
-    """Make the notice of a run that waits for a second person."""
+    """Queue the notification for a run that needs approval."""
     if run.approval is None or job.spec.notify.muted:
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
@@ -223,14 +224,14 @@ def _old_approval_request(run: Run, until: str) -> str:
 
 
 def tell_of_unusual(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
-    """Tell those who want to hear of long runs how a run is unlike the ones before it."""
+    """Queue an anomaly notification if the job subscribes to `too_long`."""
     if "too_long" in kinds_of(job, state.notify_rule):
         notice = _of_row(run, job, at, kind="unusual")
         tell(state, job, msgspec.structs.replace(notice, detail=run.unusual), at)
 
 
 def keep_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
-    """Remember what changed; a job without anything to remember takes no room."""
+    """Store a job's alert state if it changed. An empty state is removed."""
     if after == before:
         return
     if after == _NOTHING:
@@ -240,14 +241,14 @@ def keep_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) ->
 
 
 def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
-    """Begin, go on or stop to expect successes, after a job was saved, paused or resumed."""
+    """Update missed-run monitoring after a job was saved, paused or resumed."""
     before = state.watches.get(job.id, _NOTHING)
     resumed = old is not None and old.spec.paused and not job.spec.paused
     keep_watch(state, job.id, before, started_anew(job, before, at, resumed=resumed))
 
 
 def begin_anew(state: ClusterState, at: datetime) -> None:
-    """Make a backup's state one to begin with: what waited is old news, silence counts from now."""
+    """Drop queued notifications and restart the alert timers after a restore from backup."""
     for delivery in [*state.deliveries.values()]:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     for job_id, watch in [*state.watches.items()]:
@@ -257,12 +258,12 @@ def begin_anew(state: ClusterState, at: datetime) -> None:
 
 
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
-    """Return the first name that is no channel's."""
+    """Return the first name that is not an existing channel."""
     return next((name for name in names if name not in state.channels), None)
 
 
 def tell(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
-    """Put a notice on its way to each of the job's channels.
+    """Queue a notification for each of the job's channels.
 
     Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
     """
@@ -285,14 +286,14 @@ def tell(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
 
 
 def tell_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
-    """Put a notice on its way to the cluster's own channels, once for what happened then."""
+    """Queue a notification for the default channels, once per `key` and `happened_at`."""
     for channel in state.notify_rule.channels:
         if channel in state.channels:
             post(state, run_id("cluster", happened_at, key, channel), channel, notice, notice.at)
 
 
 def post(state: ClusterState, key: str, channel: str, notice: Notice, at: datetime) -> Delivery:
-    """Add a delivery; the same one twice is one. The oldest is dropped when too many wait."""
+    """Queue a delivery, deduplicated by `key`. Drop the oldest if the queue is full."""
     known = state.deliveries.get(key) or state.delivered.get(key)
     if known is not None:
         return known
@@ -306,7 +307,7 @@ def post(state: ClusterState, key: str, channel: str, notice: Notice, at: dateti
 
 
 def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: str = "") -> None:
-    """Take a delivery off the waiting ones, and keep it for a while to be looked at."""
+    """Move a delivery from the queue to the bounded delivery history."""
     state.deliveries.pop(delivery.id, None)
     state.delivered[delivery.id] = msgspec.structs.replace(
         delivery,

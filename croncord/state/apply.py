@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Which function applies which command."""
+"""Dispatches each command to its handler."""
 
 from collections.abc import Callable
 from types import MappingProxyType
@@ -45,7 +45,7 @@ from croncord.state import (
 from croncord.state.state import ClusterState, Outcome, refuse
 
 _FIRST_YEAR, _END_YEAR = 1970, 2200
-"""Schedules end there; within it no sum of instants and durations can overflow."""
+"""The range of schedules. Within it, date arithmetic cannot overflow."""
 
 Handler = Callable[[ClusterState, Any], Outcome]
 
@@ -134,10 +134,10 @@ HANDLERS: MappingProxyType[type, Handler] = MappingProxyType(
 
 
 def apply(state: ClusterState, command: commands.AnyCommand) -> Outcome:
-    """Change the state as the command says, or refuse and change nothing.
+    """Apply a command to the state, or reject it and change nothing.
 
-    Pure and total: the same state and command give the same outcome on every node, and whatever the
-    command holds, nothing is raised.
+    The same state and command give the same outcome on every node. Never raises, whatever the
+    command contains.
     """
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")

@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Which runs wait for approval, who cannot give it, and which later steps an approval covers.
+"""Approval rules: which runs need one, who may give it, and which later steps it covers.
 
-From feature level 4 on, a workflow run that no schedule started carries a `Request`. Each of its steps
-that has an approver waits, unless an earlier step's approval covers it.
+From feature level 4 on, a workflow run that was not started by a schedule carries a `Request`. Each
+of its steps that has an approver waits, unless an earlier step's approval covers it.
 """
 
 import hashlib
@@ -20,7 +20,7 @@ from croncord.state.alerts import tell_of_approval
 from croncord.state.state import ClusterState
 
 APPROVAL_TIME: Final = timedelta(hours=24)
-"""A run that nobody has approved by then is skipped."""
+"""A run that is not approved within this time is skipped."""
 
 
 def as_requested(state: ClusterState, run: Run, by: str) -> Run:
@@ -54,7 +54,7 @@ def ask_for_approval(state: ClusterState, job: Job, run: Run, by: str, at: datet
 
 
 def is_own_request(state: ClusterState, run: Run, name: str) -> bool:
-    """Whether a user or token is the same person as the one that requested a run's approval."""
+    """Check whether a user or token has the same owner as the run's requester."""
     if run.approval is None or not run.approval.asked_by:
         return False
     request, asked_by = run.inherited.request, run.approval.asked_by

@@ -1,5 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The command that approves or rejects a run. `croncord.state.approval_rules` says which runs need approval."""
+"""Command handler that approves or rejects a run.
+
+`croncord.state.approval_rules` determines which runs need approval.
+"""
 
 import msgspec
 
@@ -12,7 +15,7 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 
 def decide_approval(state: ClusterState, command: DecideApproval) -> Outcome:
-    """Let the run start, or end it as skipped; the value is the run. The same word twice is one."""
+    """Approve the run or end it as skipped; the value is the run. Idempotent."""
     run = state.run(command.run_id)
     if run is None or run.approval is None:
         return refuse(

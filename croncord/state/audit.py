@@ -1,9 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""From an applied command to its entry in the audit trail. Pure: the same on every node.
+"""Builds the audit log entry for an applied command, identically on every node.
 
-What only the cluster's machinery proposes (decisions, claims, results) stands in the launch ledger.
-Everything else gets an entry, also a command that this module has never heard of, if a person or a
-program asked for it.
+Internal commands (scheduling decisions, claims, results) appear only in the run history. Any other
+command from a user or token gets an entry, even if it has no formatter here.
 """
 
 import re
@@ -55,24 +54,24 @@ _TOLD_FIELDS = frozenset(
         *("must_end_by", "approver", "approve_in_workflow"),
     }
 )
-"""Fields of a job whose values are told; of the others only that they changed."""
+"""Job fields whose values are logged. For the others, only the field name is logged."""
 
 
 class _Told(msgspec.Struct, frozen=True):
-    """What an entry says about its command."""
+    """The command-specific fields of an audit entry."""
 
     action: str
     subject: str = ""
     detail: str = ""
     job_id: str = ""
     by: str = ""
-    """Who asked, where the command cannot say it."""
+    """Overrides the actor when the command's `by` cannot carry it."""
 
 
 def audit_entry(
     state: ClusterState, index: int, command: c.AnyCommand, outcome: Outcome
 ) -> AuditEntry | None:
-    """Return the entry of a command that was just applied, None for what is machinery."""
+    """Return the audit entry for a just-applied command, or None for an internal command."""
     if isinstance(command, _MACHINERY) and type(command) not in _TELLERS:
         return None
     by_machine = not command.by or command.by.startswith("node:")
@@ -99,9 +98,10 @@ def audit_entry(
 
 
 def _reason(state: ClusterState, message: str) -> str:
-    """Return a refusal's text, which the hash chain needs to be the same on every version of Python.
+    """Return a rejection message that is the same on every Python version.
 
-    `repr` escapes the characters that the Unicode tables of its version do not know.
+    The hash chain depends on this, and `repr` escapes the characters that its version's Unicode
+    tables do not know.
     """
     if state.level >= 4:
         message = _ESCAPED_CHARACTER.sub(lambda found: chr(int(found[1] or found[2], 16)), message)
@@ -134,7 +134,7 @@ def _put_job(state: ClusterState, command: c.PutJob, outcome: Outcome) -> _Told:
 
 
 def _changes(before: JobSpec, after: JobSpec) -> str:
-    """Say which fields differ: with their values where these are harmless, with digests of scripts."""
+    """Describe the changed fields, with values if not sensitive and digests for scripts."""
     told = []
     for field in msgspec.structs.fields(JobSpec):
         old, new = getattr(before, field.name), getattr(after, field.name)
@@ -337,7 +337,7 @@ def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outc
 
 
 def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> _Told:
-    """Tell of a command that has no words of its own here: `CreateJoinToken`, create-join-token."""
+    """Format a command without a formatter: `CreateJoinToken` becomes create-join-token."""
     words = re.sub(r"(?<!^)(?=[A-Z])", "-", type(command).__name__).lower()
     name = getattr(command, "name", "")
     return _Told(words, str(name) if isinstance(name, str) else "")

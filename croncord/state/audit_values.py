@@ -12,7 +12,7 @@ VALUE_CHARACTERS_MAX: Final = 200
 
 
 def run_inputs(job: Job | None, command: TriggerRun | ContinueFlow) -> str:
-    """Name the inputs of a run, with values for the parameters that the job declares as not secret.
+    """Describe a run's inputs, with values only for declared non-secret parameters.
 
     Any other variable may hold a secret.
     """
@@ -27,7 +27,7 @@ def run_inputs(job: Job | None, command: TriggerRun | ContinueFlow) -> str:
 
 
 def trial_access(spec: JobSpec) -> str:
-    """Name what a test run has access to: its user, its secrets and its nodes."""
+    """Describe what a test run can access: its user, secrets and nodes."""
     labels = (f"{key}={value}" for key, value in sorted(spec.target.labels.items()))
     return (
         f"as {f'user {spec.user}' if spec.user else 'the daemon user'}; "
@@ -37,7 +37,7 @@ def trial_access(spec: JobSpec) -> str:
 
 
 def _quoted(value: str) -> str:
-    """Quote a value and shorten it by itself, so that it can neither imitate nor displace another."""
+    """Quote and truncate one value, so that it cannot forge or displace another."""
     shown = value[:VALUE_CHARACTERS_MAX]
     while len(quoted := json.dumps(shown, ensure_ascii=False)) > VALUE_CHARACTERS_MAX + len('""'):
         shown = shown[: len(shown) * 3 // 4]  # escapes made it longer

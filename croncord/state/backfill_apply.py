@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about backfills do to the state: runs of past ticks, a few at a time."""
+"""Command handlers for backfills, which run past scheduled times a few at a time."""
 
 import msgspec
 
@@ -16,11 +16,11 @@ from croncord.state.starting import for_each_node, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
 TICKS_MAX = 1000
-"""Open rows of backfills that a job may have."""
+"""Maximum active backfill runs per job."""
 
 
 def backfill(state: ClusterState, command: Backfill) -> Outcome:
-    """Make a pending row per tick and target, with ids of their own; the value is their number."""
+    """Queue a run with a new ID per scheduled time and target; the value is their number."""
     job = state.jobs.get(command.job_id)
     if job is None:
         return refuse("not_found", "no such job")
@@ -77,7 +77,7 @@ def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list
 
 
 def cancel_backfill(state: ClusterState, command: CancelBackfill) -> Outcome:
-    """End its runs as killed on request; the value is how many that concerned."""
+    """Kill the backfill's queued runs, and running ones with `kill`; the value is the count."""
     rows: list[Run] = []
     ended = 0
     for run in runs_of_backfill(state, command.job_id, command.backfill_id):

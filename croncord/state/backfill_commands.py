@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands about runs of ticks that lie in the past."""
+"""Backfill commands."""
 
 from typing import Annotated
 
@@ -9,19 +9,19 @@ from croncord.state.command import Command
 
 
 class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
-    """Ask for runs of ticks that lie in the past. The same id twice makes them once."""
+    """Request runs for past scheduled times. Idempotent per `backfill_id`."""
 
     job_id: str
     backfill_id: str
     ticks: tuple[Instant, ...]
     environments: Annotated[tuple[dict[str, str], ...], since(2)] = ()
-    """For each tick values that parameters have because of its schedule."""
+    """For each scheduled time, the parameter values that its schedule sets."""
     max_parallel: int = 1
     fire_dependents: bool = False
 
 
 class CancelBackfill(Command, frozen=True, kw_only=True, tag="CancelBackfill"):
-    """End what waits of a backfill, with `kill` also what runs."""
+    """Cancel a backfill's queued runs and, with `kill`, its running ones."""
 
     job_id: str
     backfill_id: str

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about calendars do to the state."""
+"""Command handlers for calendars."""
 
 from datetime import timedelta
 from typing import Final
@@ -21,7 +21,6 @@ _ERROR_CHARACTERS = 300
 
 
 def put_calendar(state: ClusterState, command: PutCalendar) -> Outcome:
-    """Create or replace."""
     name = command.calendar.name
     if name not in state.calendars and len(state.calendars) >= CALENDARS_MAX:
         return refuse(
@@ -40,7 +39,6 @@ def put_calendar(state: ClusterState, command: PutCalendar) -> Outcome:
 
 
 def delete_calendar(state: ClusterState, command: DeleteCalendar) -> Outcome:
-    """Remove one that no job names."""
     calendar = state.calendars.get(command.name)
     if calendar is None:
         return refuse("not_found", f"no calendar is named {command.name!r}")
@@ -52,7 +50,10 @@ def delete_calendar(state: ClusterState, command: DeleteCalendar) -> Outcome:
 
 
 def record_calendar(state: ClusterState, command: RecordCalendar) -> Outcome:
-    """Take the periods that the address gave. When it fails the old ones stay, and the second time it is told."""
+    """Store the periods fetched from a calendar's URL.
+
+    On failure the old periods stay, and the second consecutive failure raises an alert.
+    """
     if refusal := refuse_stale_term(state, command):
         return refusal
     calendar = state.calendars.get(command.name)

@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What becomes of the state when the clock was set back behind what had been decided.
+"""Repairs the state after the clock was set back past already scheduled times.
 
-Every instant in the state was right by the leader's clock when it was agreed. One that lies further ahead
-than clocks may differ came from a clock that was wrong.
+Every timestamp in the state matched the leader's clock when it was committed. One that is further
+in the future than the allowed clock skew came from a wrong clock.
 """
 
 from datetime import datetime, timedelta
@@ -22,17 +22,17 @@ from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.state import ClusterState, Outcome
 
 AHEAD: Final = timedelta(seconds=15)
-"""More than clocks that agree may differ, and than ticks are decided ahead of their time."""
+"""Greater than the normal clock skew and the scheduler's lookahead."""
 TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
 
 
 def is_ahead(job: Job, at: datetime) -> bool:
-    """Whether a job's next tick was worked out by a clock that has been set back since."""
+    """Check whether a job's next scheduled time was computed before the clock was set back."""
     return max(job.anchor, job.decided_until or job.anchor) > at + AHEAD
 
 
 def counts_wrong(state: ClusterState, at: datetime) -> bool:
-    """Whether a run, or the watch over a job, counts time from an instant of such a clock."""
+    """Check whether a run or an alert timer counts from a time in the future."""
     since = (watch.since for watch in state.watches.values())
     return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
         instant is not None and instant > at + AHEAD for instant in since
@@ -40,13 +40,13 @@ def counts_wrong(state: ClusterState, at: datetime) -> bool:
 
 
 def _counted_from(run: Run) -> datetime:
-    """Return when a run began, or when its wait did: decided, or the attempt before had ended."""
+    """Return when the run was claimed, or else when it began to wait."""
     last = run.attempts[-1].finished_at if run.attempts else None
     return run.claimed_at or last or run.decided_at
 
 
 def reschedule_jobs(state: ClusterState, command: RescheduleJobs) -> Outcome:
-    """Give jobs the next ticks that the leader worked out; the value holds their ids."""
+    """Apply the next scheduled times computed by the leader; the value is the job IDs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     at, rows, jobs = command.at, list[Run](), list[str]()
@@ -67,7 +67,7 @@ def reschedule_jobs(state: ClusterState, command: RescheduleJobs) -> Outcome:
 
 
 def _counted_anew(run: Run, at: datetime) -> Run:
-    """Return a run that began just now, or waits from now on for as long as it was to."""
+    """Return the run with its timers restarted at `at`, keeping the length of any delay."""
     if run.claimed_at is not None:
         return msgspec.structs.replace(run, claimed_at=at)
     *before, last = run.attempts or (None,)
@@ -105,7 +105,7 @@ def _reschedule(
 
 
 def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
-    """Return the row by which the job's history tells of it."""
+    """Return the run record that shows the clock change in the job's history."""
     assert job.set_back is not None, "it was set back just now"
     until = f"{job.set_back.until:%Y-%m-%d %H:%M:%S} UTC"
     return Run(
@@ -134,6 +134,6 @@ def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
 
 
 def _tell(state: ClusterState, command: RescheduleJobs) -> None:
-    """Tell the cluster's own channels, once for each correction of the clock."""
+    """Notify the default channels, once per clock correction."""
     notice = Notice(kind="clock", at=command.at, node=command.by.partition(":")[2])
     tell_cluster(state, notice, "clock", command.noticed_at)

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands by which the leader says that a time has come, or has not come after all."""
+"""Leader commands for clock corrections and delayed manual runs."""
 
 from typing import ClassVar
 
@@ -8,27 +8,27 @@ from croncord.state.command import LeaderCommand, Part
 
 
 class NextTick(Part, frozen=True, kw_only=True):
-    """The next tick of a job, worked out anew."""
+    """A job's recomputed next scheduled time."""
 
     job_id: str
     job_version: int
     next_due: Instant | None
     done: tuple[Instant, ...] = ()
-    """Ticks to come that ran already, shortly before the clock was set back."""
+    """Future scheduled times that already ran shortly before the clock was set back."""
 
 
 class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJobs"):
-    """The clock was set back: what was decided about a time that has not come is taken back."""
+    """Revert scheduling decisions for future times after the clock was set back."""
 
     needs_level: ClassVar[int] = 2
 
     noticed_at: Instant
-    """The same in all commands about one correction of the clock."""
+    """Identical in all commands for one clock correction."""
     jobs: tuple[NextTick, ...] = ()
 
 
 class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRuns"):
-    """The time has come of runs that were asked for before."""
+    """Release delayed manual runs whose start time has arrived."""
 
     needs_level: ClassVar[int] = 2
 

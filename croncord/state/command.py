@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What all commands have in common."""
+"""Base classes of commands."""
 
 from typing import Annotated, ClassVar
 
@@ -12,17 +12,18 @@ from croncord.domain.model import Instant
 class Command(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """Base of all commands. Each has a tag of its own, which names it on disk for ever."""
+    """Base class of all commands. Each has a unique tag that is stored and must never change."""
 
     needs_level: ClassVar[int] = 1
-    """The lowest level at which it may be proposed; see `croncord.domain.feature_level`."""
+    """The minimum feature level at which it may be proposed; see
+    `croncord.domain.feature_level`."""
 
     at: Instant
-    """When the proposer decided this, by the leader's clock as well as it knows."""
+    """When it was proposed, by the proposer's best estimate of the leader's clock."""
     by: str = ""
-    """Who asked: `user:ada`, `token:deploy`, `node:n1`, or empty for the cluster itself."""
+    """The actor: `user:ada`, `token:deploy`, `node:n1`, or empty for the cluster itself."""
     address: str = ""
-    """Where the request came from, for the audit trail; empty when it was no request."""
+    """The client address, for the audit log; empty if no request caused the command."""
     admin_token_of: Annotated[str, since(4)] = ""
     """The node whose local admin token made the request, for the audit log."""
 
@@ -30,10 +31,10 @@ class Command(
 class Part(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """Base of what commands hold besides agreed values."""
+    """Base class of structs that are nested in commands but not stored in the state."""
 
 
 class LeaderCommand(Command, frozen=True, kw_only=True):
-    """Base of what only the leader of the newest term may decide."""
+    """Base class of commands that only the leader of the newest term may propose."""
 
     term: int

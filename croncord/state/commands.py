@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands that change the cluster's state, and their bytes.
+"""The commands that change the replicated state, and their encoding.
 
-A proposer stamps everything that is not a function of the state into the command: the time (`at`),
-who asked (`by`), ids, the leader's term. Applying a command is then the same on every node.
+The proposer puts every input that does not come from the state into the command: the time (`at`),
+the actor (`by`), IDs and the leader's term. This makes applying a command deterministic.
 """
 
 from typing import Annotated, Literal
@@ -60,9 +60,9 @@ COMMAND_BYTES_MAX = 4 * 1024 * 1024
 
 
 class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
-    """Create a job, or replace its definition.
+    """Create a job or replace its definition.
 
-    `expect_version` 0 means "must not exist", None "whatever is there".
+    `expect_version` 0 means that the job must not exist; None accepts any version.
     """
 
     job_id: str
@@ -70,9 +70,9 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     next_due: Instant | None
     expect_version: int | None = None
     must_exist: bool = False
-    """Refuse to create: the job may have been deleted since it was read."""
+    """Do not create the job, which may have been deleted since the read."""
     decided_until: Annotated[Instant | None, since(3)] = None
-    """Up to where the job's ticks had been decided when `next_due` was worked out."""
+    """The job's `decided_until` when `next_due` was computed."""
     needs_own_user: Annotated[bool, since(4)] = False
     foreign_tags: Annotated[tuple[str, ...], since(4)] = ()
     """See `JobRights`."""
@@ -83,14 +83,14 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
 
 
 class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
-    """Pause or resume a job; its ticks go on being decided, as skipped."""
+    """Pause or resume a job. While it is paused, its scheduled runs are recorded as skipped."""
 
     job_id: str
     paused: bool
 
 
 class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
-    """Remove a job; what waits is skipped as deleted, with `kill` what runs is ended."""
+    """Delete a job and skip its queued runs. With `kill`, also kill its running ones."""
 
     job_id: str
     kill: bool = False
@@ -100,7 +100,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
 
 
 class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
-    """Ask for a run now. The same run id or idempotency key twice gives the first run."""
+    """Request a manual run. A repeated run ID or idempotency key returns the first run."""
 
     job_id: str
     run_id: str
@@ -110,16 +110,16 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     fire_dependents: bool = True
     secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
     address_id: Annotated[str, since(2)] = ""
-    """The job's secret address through which it was asked for."""
+    """ID of the webhook that triggered the run."""
     run_at: Annotated[Instant | None, since(2)] = None
-    """Not now, but then."""
+    """Requested start time of a delayed run."""
     given: Annotated[GivenFiles | None, since(2)] = None
     request_digest: Annotated[str, since(4)] = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
 
 
 class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
-    """Let a run start that waits for approval, or end it. With it all that the same wish made."""
+    """Approve or reject a waiting run, together with all runs from the same request."""
 
     needs_level = 2
 
@@ -129,7 +129,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
 
 
 class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
-    """Say how a job does that runs elsewhere."""
+    """Report the start or result of an external job."""
 
     needs_level = 2
 
@@ -140,7 +140,7 @@ class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
 
 
 class Decision(Part, frozen=True, kw_only=True):
-    """What becomes of one tick on one target."""
+    """The scheduling decision for one scheduled time on one target."""
 
     run_id: str
     nominal_time: Instant
@@ -155,17 +155,17 @@ class Decision(Part, frozen=True, kw_only=True):
     shard_index: int = 0
     shard_count: int = 1
     detail: str = ""
-    """What the leader saw that made it decide so."""
+    """The leader's explanation of the decision."""
     environment: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012  # as above
-    """Values that parameters have because of the schedule that made it due."""
+    """Parameter values set by the schedule that triggered the run."""
     is_deferred: Annotated[bool, since(4)] = False
     """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
 
 
 class JobDecisions(Part, frozen=True, kw_only=True):
-    """All decisions of one job up to its next tick.
+    """All decisions for one job up to its next scheduled time.
 
-    Refused when the job has another version, or its first undecided tick is not `due`.
+    Rejected if the job has another version or its first undecided time is not `due`.
     """
 
     job_id: str
@@ -176,13 +176,13 @@ class JobDecisions(Part, frozen=True, kw_only=True):
 
 
 class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
-    """A batch of decisions over several jobs."""
+    """A batch of scheduling decisions for several jobs."""
 
     jobs: tuple[JobDecisions, ...]
 
 
 class Assignment(Part, frozen=True, kw_only=True):
-    """A waiting run gets a node."""
+    """The assignment of a queued run to a node."""
 
     run_id: str
     attempt: int
@@ -191,18 +191,17 @@ class Assignment(Part, frozen=True, kw_only=True):
 
 
 class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
-    """Give pending runs to nodes; also takes them from nodes that went down before claiming."""
+    """Assign queued runs to nodes, including unclaimed runs of nodes that went down."""
 
     assignments: tuple[Assignment, ...]
 
 
 class Conclusion(Part, frozen=True, kw_only=True):
-    """An end that the leader declares: skipped, missed or lost."""
+    """A final state that the leader sets for a run: skipped, missed or lost."""
 
     run_id: str
     attempt: int
     state: RunState
-    """Skipped, missed or lost."""
     reason: KnownReason
     detail: str = ""
 
@@ -214,28 +213,28 @@ class ConcludeRuns(LeaderCommand, frozen=True, kw_only=True, tag="ConcludeRuns")
 
 
 class MarkNodes(LeaderCommand, frozen=True, kw_only=True, tag="MarkNodes"):
-    """Record which nodes answer."""
+    """Mark nodes as up or down."""
 
     up: tuple[str, ...] = ()
     down: tuple[str, ...] = ()
 
 
 class Claim(Part, frozen=True, kw_only=True):
-    """A node takes an attempt that was assigned to it."""
+    """A node's claim on an attempt that was assigned to it."""
 
     run_id: str
     attempt: int
 
 
 class ClaimRuns(Command, frozen=True, kw_only=True, tag="ClaimRuns"):
-    """The node is about to start these; accepted only while they are still assigned to it."""
+    """Claim attempts before starting them. Accepted only while still assigned to the node."""
 
     node: str
     claims: tuple[Claim, ...]
 
 
 class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
-    """A node is back with attempts that were taken for lost and still run."""
+    """Report attempts that were marked lost but are still running on a reconnected node."""
 
     needs_level = 2
 
@@ -244,12 +243,12 @@ class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
 
 
 class RunResult(Part, frozen=True, kw_only=True):
-    """How an attempt ended, as its node saw it."""
+    """The result of an attempt, as reported by its node."""
 
     run_id: str
     attempt: int
     state: RunState
-    """Succeeded, failed, timed out, killed, or lost when the node cannot tell."""
+    """Succeeded, failed, timed out, killed, or lost if the node cannot determine the result."""
     reason: MaybeReason = None
     started_at: Instant | None = None
     finished_at: Instant
@@ -267,30 +266,31 @@ class RunResult(Part, frozen=True, kw_only=True):
 
 
 class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
-    """Results from a node; also of runs that were declared lost."""
+    """Report a node's results, including those of runs that were marked lost."""
 
     node: str
     results: tuple[RunResult, ...]
 
 
 class LogClosure(Part, frozen=True, kw_only=True):
-    """The agreed size and digest of the output of an attempt that was lost."""
+    """The final size and digest of a lost attempt's logs."""
 
     run_id: str
     attempt: int
     expect_sha256: str = ""
-    """What was agreed so far, nothing at first: the first of two that expect the same wins."""
+    """The currently committed digest, initially empty. Of two concurrent updates, the first
+    wins."""
     log: LogInfo
 
 
 class CloseLogs(Command, frozen=True, kw_only=True, tag="CloseLogs"):
-    """Agree on outputs whose writer was lost; or, when it came back with more, on the rest."""
+    """Finalize logs whose writer was lost, or extend them if it returned with more data."""
 
     closures: tuple[LogClosure, ...]
 
 
 class RequestKill(Command, frozen=True, kw_only=True, tag="RequestKill"):
-    """Ask for the end of a run. A pending one ends at once; asking again changes nothing."""
+    """Request that a run be killed. A queued run ends immediately. Idempotent."""
 
     run_id: str
     grace_seconds: int | None = None
@@ -298,7 +298,7 @@ class RequestKill(Command, frozen=True, kw_only=True, tag="RequestKill"):
 
 
 class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
-    """The node has sent the first signal."""
+    """Report that the node has sent the first signal."""
 
     node: str
     run_id: str
@@ -307,27 +307,27 @@ class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
 
 
 class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
-    """A node introduces itself, or says what changed about it."""
+    """Register a node or update its details."""
 
     node: Node
 
 
 class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
-    """Stop giving a node new runs, or start again."""
+    """Stop or resume assigning runs to a node."""
 
     name: Name
     draining: bool
 
 
 class FreezeNode(Command, frozen=True, kw_only=True, tag="FreezeNode"):
-    """Note that a node is about to be frozen in a drill; changes nothing."""
+    """Record that a node is about to be frozen in a drill. Does not change the state."""
 
     name: Name
     seconds: int
 
 
 class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
-    """Have a node say more or less about itself, for a while; an empty level is its settings'."""
+    """Temporarily override a node's log level. An empty level restores the configured one."""
 
     name: Name
     level: LogLevel | Literal[""]
@@ -335,14 +335,15 @@ class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
 
 
 class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
-    """Forget a node and never take its disk back; refused while it runs something.
+    """Remove a node and permanently reject its disk. Rejected while it has active runs.
 
-    The leader then takes it out of the voters.
+    The leader then removes it from the voters.
     """
 
     name: Name
     force: bool = False
-    """Also when it has runs in hand; they are lost, or launched elsewhere as their jobs say."""
+    """Remove it despite active runs. They are marked lost or restarted elsewhere, per their
+    jobs."""
     deregisters: Annotated[bool, since(4)] = False
     """Whether an ephemeral worker leaves by itself, because it shuts down or has been down too long."""
     revokes_token: Annotated[bool, since(4)] = False
@@ -350,7 +351,7 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
 
 
 class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
-    """Store a right to join; those that expired are dropped."""
+    """Store a join token and prune the expired ones."""
 
     token: JoinToken
 
@@ -364,9 +365,9 @@ class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken")
 
 
 class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
-    """Let a machine in that asked with a token, or with the cluster secret when there is no token.
+    """Admit a node that presented a join token or, without one, the cluster secret.
 
-    The same request twice changes nothing. Refused under the name of a node that answers.
+    Repeating a request changes nothing. Rejected if a node with that name is up.
     """
 
     name: Name
@@ -380,64 +381,64 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
 
 
 class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
-    """Stop or resume all launching; due ticks are skipped as cluster_paused."""
+    """Pause or resume the cluster. While paused, due runs are skipped as `cluster_paused`."""
 
     paused: bool
 
 
 class SetLabelLimits(Command, frozen=True, kw_only=True, tag="SetLabelLimits"):
-    """Replace the limits on runs per label: `gpu=a100` to how many at once on all such nodes."""
+    """Replace the concurrency limits per label, such as `gpu=a100`, across all its nodes."""
 
     limits: dict[str, int]
 
 
 class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
-    """Create a calendar, or replace it; ticks that are decided stay as they are."""
+    """Create or replace a calendar. Runs that are already scheduled are not affected."""
 
     calendar: CalendarSpec
     source: Annotated[CalendarSource | None, since(2)] = None
 
 
 class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalendar"):
-    """Take what the address of a calendar says now, or note that it could not be read."""
+    """Record the result of fetching a calendar's URL."""
 
     needs_level = 2
 
     name: Name
     sealed: bytes
-    """The address that was read; another one may have been set meanwhile."""
+    """The encrypted URL that was fetched. The calendar's URL may have changed since."""
     periods: Annotated[tuple[Period, ...], msgspec.Meta(max_length=PERIODS_MAX)] | None = None
-    """None: as they were."""
+    """None keeps the current periods."""
     error: str = ""
 
 
 class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
-    """Remove a calendar; refused while a job names it."""
+    """Delete a calendar. Rejected while a job uses it."""
 
     name: Name
 
 
 class PutView(Command, frozen=True, kw_only=True, tag="PutView"):
-    """Save a view for who asks."""
+    """Save a view for the caller."""
 
     view: SavedView
 
 
 class DeleteView(Command, frozen=True, kw_only=True, tag="DeleteView"):
-    """Forget a view of who asks."""
+    """Delete one of the caller's saved views."""
 
     listing: Listing
     name: Name
 
 
 class RaiseLevel(LeaderCommand, frozen=True, kw_only=True, tag="RaiseLevel"):
-    """Let fields, commands and rules count that came with a level, now that all members know it."""
+    """Raise the cluster feature level once all members support it."""
 
     level: int
 
 
 class InitCluster(Command, frozen=True, kw_only=True, tag="InitCluster"):
-    """Agree on what the cluster needs once; the first one wins."""
+    """Set the cluster ID and session key. Only the first such command takes effect."""
 
     cluster_id: str
     session_key: bytes
@@ -502,10 +503,10 @@ _VERSION = b"\x01"
 
 
 def encode_command(command: AnyCommand) -> bytes:
-    """Return the command's bytes: one version byte, then msgpack without what is as usual.
+    """Encode a command as one version byte plus msgpack, omitting defaults.
 
-    They are read back once, because an entry that is agreed and cannot be read stops every node.
-    Raises Invalid naming the field that does not fit.
+    The result is decoded once as a check, because an unreadable committed entry stops every node.
+    Raises Invalid naming the offending field.
     """
     try:
         data = _encoder.encode(share_defaults(command))
@@ -519,10 +520,7 @@ def encode_command(command: AnyCommand) -> bytes:
 
 
 def decode_command(data: bytes) -> AnyCommand:
-    """Read what `encode_command` wrote.
-
-    Raises ValueError (or msgspec's subclass of it) for anything else.
-    """
+    """Decode the output of `encode_command`. Raises ValueError for any other data."""
     if data[:1] != _VERSION:
         raise ValueError(
             f"command version {data[:1].hex() or 'missing'} is not supported; upgrade this node"

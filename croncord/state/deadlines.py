@@ -97,7 +97,7 @@ def _upstream_on_success(job: Job) -> set[str]:
 
 
 def _runs_always(state: ClusterState, name: str, known: set[str]) -> bool:
-    """Whether no failure handler is at or upstream of a job. `known` caches the jobs found so."""
+    """Check that no failure handler is at or upstream of a job. `known` caches such jobs."""
     seen, todo = {name}, [name]
     while todo:
         job = state.job_named(todo.pop())

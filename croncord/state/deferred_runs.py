@@ -14,7 +14,7 @@ from croncord.state.state import ClusterState
 
 
 def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[Run]:
-    """Skip the runs that wait for an attempt whose script was too long; return the final records."""
+    """Skip the deferred runs that overlapped a finished attempt. Return their final records."""
     if ended.job_id not in state.deferred or ended.backfill or ended.id not in state.open_runs:
         return []
     job, script = state.job_version(ended.job_id, ended.job_version), script_time(ended)

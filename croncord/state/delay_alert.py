@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Raises and ends the alert for the cluster's own delay, by `croncord.domain.notifications.delay_alert`."""
+"""Raises and clears the cluster delay alert; see `croncord.domain.notifications.delay_alert`."""
 
 from datetime import datetime
 

@@ -1,9 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Workflow dependencies: the runs that the end of a run creates, and the detection of cycles.
+"""Workflow dependencies: downstream runs and cycle detection.
 
-With `after_mode` any, each entry of `after` is a trigger of its own; `croncord.state.joins` handles
-`all`. Runs are created where the end is recorded, with ids derived from the finished run's, so a
-failover can neither lose nor duplicate one.
+With `after_mode` any, each entry of `after` is a separate trigger; `croncord.state.joins` handles
+`all`. Downstream runs are created by the command that records the upstream result, with IDs derived
+from the upstream run's, so a failover can neither lose nor duplicate one.
 """
 
 from collections.abc import Iterator
@@ -22,10 +22,11 @@ from croncord.state.state import ClusterState
 
 
 def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Run]:
-    """Yield the runs, pending and skipped, that the end of a run creates; the caller stores them.
+    """Yield the queued and skipped runs that a finished run creates. The caller stores them.
 
-    A run that a rule skipped starts nothing, unless the rule was that its own upstream job had failed.
-    If its ephemeral worker left, the steps that would have continued on that worker record the same.
+    A run that a rule skipped starts nothing, unless it was skipped because its own upstream job
+    failed. If its ephemeral worker left, the steps that would have continued on that worker are
+    skipped for the same reason.
     """
     upstream = state.jobs.get(ended.job_id)
     result = "success" if ended.node_left else downstream_result(ended)
@@ -59,7 +60,10 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
 
 
 def downstream_result(ended: Run) -> Result:
-    """Return how a finished run counts downstream. Canceling a backfill starts no failure handlers."""
+    """Return a run's result for downstream jobs.
+
+    Canceling a backfill starts no failure handlers.
+    """
     is_unstarted = ended.claimed_at is None and not ended.attempts
     is_canceled = ended.inherited.is_backfill and ended.state is RunState.KILLED and is_unstarted
     return "skipped" if is_canceled else result_of(ended)

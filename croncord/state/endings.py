@@ -1,9 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What follows when a row of the ledger becomes final.
+"""Finalizes runs: stores the record, auto-pauses the job and creates downstream runs.
 
-It is filed, its job may be paused, and jobs that run after it get their rows.
-
-Every handler that ends a run does it through here, so nothing that follows from an end is forgotten.
+Every handler must end runs through this module, so that no consequence is missed.
 """
 
 from collections import deque
@@ -23,23 +21,25 @@ from croncord.state.joins import note_end, rows_of_join
 from croncord.state.state import ClusterState
 
 CASCADE_MAX = 1000
-"""Rows that one end may make final; a web of jobs that multiply each other stops there."""
+"""Limits the runs that one result finalizes, in case dependencies multiply them."""
 CLUSTER = "cluster"
-"""Who paused a job that failed too often."""
+"""The actor recorded when a job is paused after too many failures."""
 _FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
 
 
 def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
-    """File a row that is final; returns it and the rows that became final because of it."""
+    """Store a final run record. Return it and the records that it finalized in turn."""
     rows: list[Run] = []
     todo = deque([row])
     waiting: dict[tuple[str, str], Run] = {}
-    """Jobs that wait for several in a flow, with the last end that they may have waited for."""
+    """Joins to evaluate, by workflow run and job ID, each with the latest upstream run to
+    finish."""
     following: Iterable[Run]
     while todo or waiting:
         if todo:
             row = todo.popleft()
-            # The late truth about a lost run corrects its row; what followed from it has happened.
+            # A late result for a lost run only corrects its record. Its consequences already
+            # happened.
             had_ended = row.reconnected is not None and row.reconnected.had_ended
             is_correction = had_ended or row.id in state.lost
             state.close_run(row)
@@ -50,7 +50,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row
             following = () if is_correction else rows_after(state, row, command)
-        else:  # all that one end makes is there: what is open is still waited for
+        else:  # all direct downstream runs exist now, so joins see which are still active
             (_, job_id), ended = waiting.popitem()
             following = rows_of_join(state, job_id, ended, command)
         if len(rows) < CASCADE_MAX:
@@ -63,9 +63,9 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
 
 
 def file_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
-    """File what one trigger makes; returns the rows that are final because of it.
+    """Store the runs that one trigger creates. Return the records that became final.
 
-    Since level 2 the open ones come first: jobs that wait for all of them see that they are open.
+    From feature level 2 on, active runs are stored first, so that joins see them as active.
     """
     rows: list[Run] = []
     for run in sorted(runs, key=lambda run: state.level >= 2 and not run.is_open):
@@ -79,10 +79,10 @@ def file_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> lis
 def skip_pending(
     state: ClusterState, runs: Iterable[Run], reason: Reason, command: Command
 ) -> list[Run]:
-    """End as skipped those of the open runs that no node has claimed."""
+    """Skip those of the runs that no node has claimed."""
     rows: list[Run] = []
     for row in _skipped(state.in_order(runs), reason, command):
-        if row.id in state.open_runs:  # else what ended before it has ended it too
+        if row.id in state.open_runs:  # an earlier skip may have ended it
             rows += end_run(state, row, command)
     return rows
 
@@ -98,10 +98,10 @@ def _skipped(runs: Iterable[Run], reason: Reason, command: Command) -> list[Run]
 def not_launched(
     run: Run, state: RunState, reason: Reason, command: Command, detail: str = ""
 ) -> Run:
-    """Return the row of a pending run that is not launched any more.
+    """Return the final record of a queued run that will not start.
 
-    One that waited for a further attempt ends as its last attempt did: it has run, so its row must
-    not say that it was skipped or missed.
+    A run that was waiting for a retry gets the result of its last attempt: it did run, so it must
+    not be recorded as skipped or missed.
     """
     if not run.attempts:
         return msgspec.structs.replace(
@@ -123,7 +123,7 @@ def not_launched(
 
 
 def last_attempt_again(run: Run) -> Run:
-    """Return the row of a run that waits for a further attempt as its last attempt left it."""
+    """Revert a run that is waiting for a retry to the result of its last attempt."""
     *before, last = run.attempts
     return msgspec.structs.replace(
         run,
@@ -148,12 +148,12 @@ def last_attempt_again(run: Run) -> Run:
 
 
 def may_try_again(state: ClusterState, job: Job, run: Run) -> bool:
-    """Whether a run that failed may get a further attempt: not during a pause, unless asked for."""
+    """Check that no pause blocks a retry. Manual runs are exempt from pauses."""
     return stopping_pause(gates_of(run), job, is_cluster_paused=state.paused) is None
 
 
 def skip_when_paused(state: ClusterState, job: Job, command: Command) -> list[Run]:
-    """Skip what waits of a job that is paused, but not what somebody asked for."""
+    """Skip the queued runs of a paused job, except those that ignore pauses."""
     return skip_pending(state, _waiting(state, job), Reason.PAUSED, command)
 
 
@@ -164,7 +164,7 @@ def _waiting(state: ClusterState, job: Job) -> list[Run]:
 
 
 def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
-    """Return the job paused or resumed; a resumed one counts its failures anew."""
+    """Return the job paused or resumed. Resuming resets the failure count."""
     return msgspec.structs.replace(
         job,
         spec=msgspec.structs.replace(job.spec, paused=paused),
@@ -177,7 +177,7 @@ def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
 
 
 def _count(state: ClusterState, row: Run, command: Command, *, is_correction: bool) -> list[Run]:
-    """Count failures in a row, and return what is skipped because they pause the job."""
+    """Count consecutive failures. Return the runs that are skipped if the job is auto-paused."""
     job = state.jobs.get(row.job_id)
     if job is None:
         return []

@@ -1,4 +1,4 @@
-"""Reading from the state whether a job needs attention, and because of which run."""
+"""Determines whether a job needs attention, and which run is the cause."""
 
 from datetime import datetime
 from typing import NamedTuple
@@ -10,7 +10,7 @@ from croncord.state.state import ClusterState
 
 
 class Failure(NamedTuple):
-    """Why a job needs attention."""
+    """The reason that a job needs attention."""
 
     run: RunEntry
     text: str
@@ -18,7 +18,7 @@ class Failure(NamedTuple):
 
 
 def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime) -> Failure | None:
-    """Return what the job has not recovered from: a failure after `since`, or dropped runs at any time."""
+    """Return the job's unrecovered failure after `since`, or its dropped runs of any age."""
     failures = result.failures(job, state.nodes)
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
     entries = entries or _dropped(state, job, result)
@@ -27,7 +27,7 @@ def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime
 
 
 def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
-    """Return the unintended skips that caused an alert. Nothing is expected of a paused job."""
+    """Return the unintended skips that caused an alert. A paused job has none."""
     watch = state.watches.get(job.id)
     if watch is None or job.spec.paused or state.level < 4:
         return []

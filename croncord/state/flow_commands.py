@@ -31,7 +31,8 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     joined: tuple[str, ...] = ()
     fire_dependents: bool = True
     rerun_id: Annotated[str, since(4)] = ""
-    """The id of the new run, for a rerun: `failed_run` may then have succeeded, and can be rerun often."""
+    """ID of the new run, for a rerun. `failed_run` may then have succeeded and can be rerun
+    repeatedly."""
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
     ends: Annotated[Flow | None, since(4)] = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""

@@ -1,11 +1,11 @@
-"""What a snapshot holds, written and read in slices.
+"""Snapshot encoding, written and read in slices.
 
-    frame: length (4 bytes) | msgpack
-    first frame: [version, applied request ids, the state's plain fields, outcomes of requests]
-    further frames: [table, {key: value, ...}], limited in entries and bytes, in the table's order
+- Frame: a 4-byte length, then msgpack.
+- First frame: `[version, applied request IDs, the state's plain fields, request outcomes]`.
+- Other frames: `[table, {key: value, ...}]`, limited in entries and bytes, in table order.
 
-One call that encodes a hundred thousand jobs would hold the interpreter for half a second, and the
-heartbeats with it. Slices of about a millisecond let every other thread run in between.
+Encoding 100,000 jobs in one call would hold the GIL, and block heartbeats, for half a second.
+Slices of about a millisecond let other threads run in between.
 """
 
 import gc
@@ -50,7 +50,7 @@ _head_decoder = msgspec.msgpack.Decoder(_Head)
 _slice_decoder = msgspec.msgpack.Decoder(_Slice)
 _types = get_type_hints(StateCopy)
 _usual = {field.name: field.default for field in msgspec.structs.fields(StateCopy)}
-"""What is as usual is left out: a release that does not know the field can read the rest."""
+"""Fields with default values are omitted, so that releases that lack them can read the rest."""
 _entry_decoders = {
     name: msgspec.msgpack.Decoder(get_args(_types[name])[1]) for name in ClusterState().tables()
 }
@@ -96,10 +96,7 @@ def _frame(value: object) -> bytes:
 
 
 def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
-    """Build a new state from a snapshot's bytes, in whatever parts they come.
-
-    Raises ValueError (or msgspec's subclass of it) when they are not a snapshot.
-    """
+    """Build a state from snapshot bytes in chunks of any size. Raises ValueError if invalid."""
     frames = _frames(parts)
     head = _read_head(frames)
     state = ClusterState(store)
@@ -122,7 +119,7 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
     except KeyError as error:
         raise ValueError(f"unknown table {error} in the snapshot; upgrade this node") from None
     finally:
-        gc.freeze()  # nor are they looked at ever again: they live as long as the process
+        gc.freeze()  # exclude them from future collections too: they are long-lived
         if collects:
             gc.enable()
     return state, AppliedRequests(head.requests, head.outcomes)

@@ -1,9 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What a workflow run passes from step to step, from feature level 4 on.
+"""Values that a workflow run passes from step to step, from feature level 4 on.
 
-A step takes the values that the workflow run was given for the parameters that the step declares.
-Defaults are not passed on: two jobs may use one name with different defaults on purpose. The node
-validates the values before it starts the script.
+A step inherits the workflow run's values for the parameters that the step declares. Defaults are
+not inherited: two jobs may deliberately use one name with different defaults. The node validates
+the values before it starts the script.
 """
 
 import hashlib
@@ -45,7 +45,7 @@ def private_names(inherited: Inherited) -> set[str]:
 
 
 def merged(branches: Iterable[Inherited]) -> Inherited:
-    """Combine what one or more branches pass on, whichever ends last. The newest rerun decides."""
+    """Merge what branches pass on, in any order of completion. The newest rerun wins."""
     ordered = sorted(branches, key=lambda it: it.generation)
     values: dict[str, str] = {}
     changed_in: dict[str, int] = {}
@@ -99,9 +99,9 @@ def with_inheritance(job: Job, run: Run, inherited: Inherited) -> Run:
 
 
 def may_receive_secrets(tags: Collection[str], upstream_tags: Collection[str]) -> bool:
-    """Whether the users who can edit a job with these tags are trusted with an upstream job's secrets.
+    """Check whether editors of a job with these tags may have an upstream job's secrets.
 
-    Tags grant access. Only users without a limit to tags can edit a job that has none.
+    Tags grant access. Only users without tag restrictions can edit an untagged job.
     """
     return not tags or not set(tags).isdisjoint(upstream_tags)
 

@@ -1,10 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What is as usual is the same object everywhere: it takes room once and is left out on disk.
+"""Interning of default values, which saves memory and keeps encodings canonical.
 
-msgspec leaves a field out when it holds the default object itself, not one that is equal to it. So a
-value is put into a table, or into a command's bytes, after every field that equals its default holds
-that object. Equal values then have equal bytes on all nodes, however each node came by them, and
-digests can be compared. It changes no value.
+msgspec omits a field only if it holds the default object itself, not an equal one. So before a
+value is stored in a table or encoded in a command, each field that equals its default is set to
+that object. Equal values then have identical bytes on all nodes, and their digests can be compared.
 """
 
 import enum
@@ -21,7 +20,7 @@ from croncord.domain.model import Job
 T = TypeVar("T")
 
 _INTERNED: Final = range(-5, 257)
-"""Integers that Python has once; so it has None, truth values, members of enums and what is empty."""
+"""Integers that Python interns, like None, booleans, enum members and empty values."""
 
 
 _Field = tuple[str, Any, bool]
@@ -29,9 +28,9 @@ _Field = tuple[str, Any, bool]
 
 
 def share_defaults(value: T, previous: T | None = None) -> T:
-    """Return an equal value in which whatever equals its default is that default.
+    """Return an equal value in which each field that equals its default is that object.
 
-    `previous` is an earlier result. Items that a tuple has in common with it are not examined again.
+    `previous` is an earlier result. Items that a tuple shares with it are not examined again.
     """
     if isinstance(value, tuple):
         known = set(map(id, previous)) if isinstance(previous, tuple) else ()
@@ -54,7 +53,7 @@ def share_defaults(value: T, previous: T | None = None) -> T:
 
 @cache
 def _fields(kind: type) -> tuple[_Field, ...]:
-    """Return the fields to look at; none for what is no struct."""
+    """Return the fields to examine; empty if the type is not a struct."""
     if not issubclass(kind, msgspec.Struct):
         return ()
     described = inspect.type_info(kind)

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about secret addresses of jobs do to the state."""
+"""Command handlers for webhooks and ping URLs."""
 
 import msgspec
 
@@ -10,7 +10,6 @@ ADDRESSES_OF_JOB_MAX = 50
 
 
 def put_job_address(state: ClusterState, command: PutJobAddress) -> Outcome:
-    """Add an address to those of the job."""
     made = command.made
     if command.job_id not in state.jobs:
         return refuse(
@@ -35,7 +34,6 @@ def put_job_address(state: ClusterState, command: PutJobAddress) -> Outcome:
 
 
 def withdraw_job_address(state: ClusterState, command: WithdrawJobAddress) -> Outcome:
-    """Forget an address."""
     known = state.addresses.get(command.job_id, ())
     kept = tuple(address for address in known if address.id != command.address_id)
     if len(kept) == len(known):
@@ -52,7 +50,7 @@ def withdraw_job_address(state: ClusterState, command: WithdrawJobAddress) -> Ou
 
 
 def use_job_address(state: ClusterState, job_id: str, address_id: str, **changes: object) -> bool:
-    """Note a use of an address; returns whether there is such a one."""
+    """Record a use of a webhook or ping URL. Return whether it exists."""
     known = state.addresses.get(job_id, ())
     if all(address.id != address_id for address in known):
         return False

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about jobs do to the state."""
+"""Command handlers for jobs."""
 
 from collections.abc import Collection
 
@@ -21,7 +21,7 @@ TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
 
 
 def put_job(state: ClusterState, command: PutJob) -> Outcome:
-    """Create or replace. Timing may not change while a tick that was due is undecided."""
+    """Create or replace a job. Its timing cannot change while a due run is undecided."""
     old = state.jobs.get(command.job_id)
     if old is None and command.must_exist:
         return refuse(
@@ -116,19 +116,19 @@ def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJ
 
 
 def _is_behind(old: Job, command: PutJob) -> bool:
-    """Whether a due tick is undecided, or one decided ahead of its time would be due once more."""
+    """Check whether a due time is undecided, or one decided early would become due again."""
     if old.next_due is not None and old.next_due <= command.at:
         return True
     decided, due = old.decided_until, command.next_due
     if decided is None:
         return False
     if command.decided_until is not None and decided < command.decided_until:
-        return True  # the clock was set back since, and those ticks come again
+        return True  # the clock has been set back, so those times will recur
     return due is not None and due <= decided
 
 
 def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
-    """Refuse a name that is taken or that others hold on to, and names of what is not there."""
+    """Reject name conflicts, references to missing objects and dependency cycles."""
     spec = command.spec
     taken = state.job_named(spec.name)
     if taken is not None and taken.id != command.job_id:
@@ -157,7 +157,7 @@ def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Out
 
 
 def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
-    """Return the field that names what is not there, and what to say of it."""
+    """Return the field that refers to a missing object, and the error message."""
     if name := next((name for name in spec.calendars if name not in state.calendars), None):
         return "calendars", f"no calendar is named {name!r}"
     if name := unknown_channel(state, spec.notify.channels):
@@ -166,7 +166,7 @@ def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
 
 
 def wrong_secret(state: ClusterState, spec: JobSpec) -> str:
-    """Return what is wrong with the secrets that a job names, empty if nothing is."""
+    """Return the error message for a job's secret references; empty if they are valid."""
     for name in spec.secrets:
         secret = state.secrets.get(name)
         if secret is None:
@@ -187,12 +187,12 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
 
 
 def timing(spec: JobSpec) -> tuple[object, ...]:
-    """Return the part of a spec that decides when its ticks are."""
+    """Return the fields that determine a job's scheduled times."""
     return tuple(getattr(spec, field) for field in TIMING_FIELDS)
 
 
 def pause_job(state: ClusterState, command: PauseJob) -> Outcome:
-    """Pause or resume. Pausing skips what was decided but not claimed yet."""
+    """Pause or resume a job. Pausing skips runs that are scheduled but not yet claimed."""
     job = state.jobs.get(command.job_id)
     if job is None:
         return refuse("not_found", "no such job")
@@ -204,7 +204,7 @@ def pause_job(state: ClusterState, command: PauseJob) -> Outcome:
 
 
 def delete_job(state: ClusterState, command: DeleteJob) -> Outcome:
-    """Remove a job; its waiting runs are skipped as deleted."""
+    """Delete a job and skip its queued runs."""
     job = state.jobs.get(command.job_id)
     if job is None:
         return refuse("not_found", "no such job")

@@ -26,7 +26,7 @@ from croncord.state.inheritance import lane_after, merged, passed_on
 from croncord.state.state import ClusterState
 
 FLOWS_KEPT = 10_000
-"""Beyond this, the oldest workflow run that is not active is forgotten. A resume brings it back."""
+"""Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
 _LANES_MAX: Final = 100
 """Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
 _EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
@@ -38,7 +38,7 @@ def joins_after(state: ClusterState, job: Job) -> list[Job]:
 
 
 def note_end(state: ClusterState, ended: Run) -> list[str]:
-    """Remember the end of a run for its joins; returns the ids of the joins that may be ready now."""
+    """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
     if joins and (state.level >= 4 or result_of(ended) != "skipped"):
@@ -173,7 +173,7 @@ def _with_joined(state: ClusterState, row: Run, ends: Sequence[FlowEnd]) -> Run:
 
 
 def reopen(state: ClusterState, job: Job, run: Run) -> None:
-    """Let the joins downstream of a repeated run be decided again, without the results that followed it."""
+    """Reset the joins downstream of a repeated run, dropping the results that followed it."""
     flow = state.flows.get(run.flow_id)
     if flow is None:
         return
@@ -189,7 +189,7 @@ def reopen(state: ClusterState, job: Job, run: Run) -> None:
 
 
 def detach_superseded(state: ClusterState, job: Job, run: Run) -> list[Run]:
-    """Keep the active runs downstream of a repeated run from starting further steps; returns them."""
+    """Stop active runs downstream of a repeated run from starting more steps. Return them."""
     following = _lanes_after(state, job, run.slot)
     superseded = [
         msgspec.structs.replace(other, fire_dependents=False)

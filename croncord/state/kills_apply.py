@@ -13,9 +13,10 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 
 def request_kill(state: ClusterState, command: RequestKill) -> Outcome:
-    """End a waiting run at once; note the wish on a running one. Repeating changes nothing.
+    """Cancel a queued run, or record the kill request on a running one. Idempotent.
 
-    The node of a lost run may be silent and its script live on: it is ended when the node is back.
+    A lost run's script may still be running on an unreachable node. It is killed when the node
+    reconnects.
     """
     run = state.open_runs.get(command.run_id) or may_still_run(state, command.run_id)
     if run is None:
@@ -66,7 +67,7 @@ def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
 
 
 def report_kill(state: ClusterState, command: ReportKill) -> Outcome:
-    """Note when the node sent the first signal."""
+    """Record when the node sent the first signal."""
     run = state.open_runs.get(command.run_id)
     if run is None or run.node != command.node or run.attempt != command.attempt:
         return refuse(

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What becomes of runs that were asked for at a later time, once that has come."""
+"""Releases delayed manual runs when their start time arrives."""
 
 import msgspec
 
@@ -17,7 +17,7 @@ from croncord.state.state import ClusterState, Outcome
 
 
 def begin_later_runs(state: ClusterState, command: BeginLaterRuns) -> Outcome:
-    """Make of each what it would be if it was asked for now; the value holds their ids."""
+    """Process each run as if it were requested now; the value is their IDs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     rows, begun = list[Run](), []
@@ -61,7 +61,7 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
 
 
 def _as_of_now(job: Job, run: Run) -> Run:
-    """Return the run of the job as it is defined now, with the values that were asked for."""
+    """Return the run with this job definition and the originally requested values."""
     return msgspec.structs.replace(
         run,
         is_later=False,
@@ -74,7 +74,7 @@ def _as_of_now(job: Job, run: Run) -> Run:
 
 
 def _lost_variables(state: ClusterState, job: Job, run: Run) -> str:
-    """Say which variables the requester set as an editor of the job and can no longer set."""
+    """Return an error if the requester may no longer set the run's variables; else empty."""
     is_from_below_level_4 = run.inherited.request is None
     if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), job.spec):
         return ""

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The cluster's level: who knows which, who holds it back, and raising it; see `croncord.domain.feature_level`."""
+"""Raising and holding the cluster feature level; see `croncord.domain.feature_level`."""
 
 import re
 from datetime import datetime
@@ -16,36 +16,36 @@ from croncord.state.state import ClusterState, Outcome, refuse
 _CLUSTER: Final = "cluster"
 _VIEW: Final = "level"
 _HOLD, _RELEASE = "hold-level", "release-level"
-"""Holding back must be agreed on at level 1 already, whose releases have no command for it. They keep
-saved views for whoever asks, so it is one that belongs to no person. Its query says what was asked for
-last, and by whom: `hold-level user:ada`."""
+"""A hold must work at feature level 1, whose releases have no command for it. It is therefore
+stored as a saved view that belongs to no user. The view's query has the last action and its actor:
+`hold-level user:ada`."""
 
 
 class NeedsUpgrade(Conflict):
-    """Some nodes still run a release that does not know what was asked for."""
+    """Some nodes still run a release that does not support the requested feature."""
 
     kind = "needs-upgrade"
     title = "Upgrade not finished"
 
 
 def known_level(node: Node) -> int:
-    """Return the newest level that a member knows, as far as it has told.
+    """Return the highest feature level that a node has reported.
 
-    At level 1 nodes can tell their release only.
+    At feature level 1, nodes can report only their release.
     """
     return 1 if node.version in ("", FIRST_RELEASES[0]) else max(node.level, 2)
 
 
 def nodes_below(state: ClusterState, level: int) -> list[Node]:
-    """Return the members that do not know a level, by name."""
+    """Return the nodes that do not support a feature level, sorted by name."""
     nodes = (state.nodes[name] for name in sorted(state.nodes))
     return [node for node in nodes if known_level(node) < level]
 
 
 def nodes_to_upgrade(state: ClusterState, level: int) -> list[Node]:
-    """Return the members whose release is too old for a level, by name. For people; no rule rests on it.
+    """Return the nodes whose release is too old for a feature level, for display only.
 
-    One that skipped a release tells its level only when the cluster has left level 1.
+    A node that skipped a release reports its feature level only after the cluster has left level 1.
     """
     first = _numbers(FIRST_RELEASES[level - 1])
     below = nodes_below(state, level)
@@ -53,24 +53,24 @@ def nodes_to_upgrade(state: ClusterState, level: int) -> list[Node]:
 
 
 def _numbers(version: str) -> list[int]:
-    """Return the release that a version is of, or is on the way to."""
+    """Return the release numbers of a version, ignoring any pre-release suffix."""
     return [int(number) for number in re.findall(r"[0-9]{1,9}", version)[:3]]
 
 
 def held_by(state: ClusterState) -> str:
-    """Return who holds the level back on purpose; empty when nobody does."""
+    """Return the actor that holds the feature level; empty if it is not held."""
     kept = state.views.get(_CLUSTER, ())
     asked, _, by = next((view.query for view in kept), "").partition(" ")
     return by if asked == _HOLD else ""
 
 
 def hold_level(at: datetime, by: str) -> PutView:
-    """Return the command that keeps the level where it is, so that going back stays possible."""
+    """Return the command that holds the feature level, to keep a rollback possible."""
     return _asked(at, _HOLD, by)
 
 
 def release_level(at: datetime, by: str) -> PutView:
-    """Return the command that lets the level rise again."""
+    """Return the command that releases the hold."""
     return _asked(at, _RELEASE, by)
 
 
@@ -80,7 +80,7 @@ def _asked(at: datetime, what: str, by: str) -> PutView:
 
 
 def asked_of_level(command: PutView) -> tuple[str, str] | None:
-    """Return what was asked for and by whom, None when the command is about a person's view."""
+    """Return the action and actor of a hold or release; None for a user's saved view."""
     if command.by != _CLUSTER:
         return None
     asked, _, by = command.view.query.partition(" ")
@@ -88,14 +88,14 @@ def asked_of_level(command: PutView) -> tuple[str, str] | None:
 
 
 def next_level(state: ClusterState) -> int:
-    """Return the level that the cluster can have now."""
+    """Return the highest feature level that the cluster can use now."""
     if held_by(state) or not state.nodes:
         return state.level
     return max(state.level, min(LEVEL, *map(known_level, state.nodes.values())))
 
 
 def raise_level(state: ClusterState, command: RaiseLevel) -> Outcome:
-    """Raise the level, unless somebody does not know it or holds it back."""
+    """Raise the feature level, unless it is held or a node does not support it."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     if command.level > state.level:
@@ -116,7 +116,7 @@ def raise_level(state: ClusterState, command: RaiseLevel) -> Outcome:
 
 
 def check_level(state: ClusterState, command: Command) -> None:
-    """Raise NeedsUpgrade when a command holds something that the cluster's level does not know."""
+    """Raise NeedsUpgrade if a command requires a higher feature level than the cluster's."""
     if state.level >= LEVEL:
         return
     needed = needed_level(command)

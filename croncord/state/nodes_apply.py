@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about machines do to the state: who is in, who answers, who is out for good."""
+"""Command handlers for nodes and join tokens: admission, liveness and removal."""
 
 import msgspec
 
@@ -35,12 +35,11 @@ from croncord.state.workers_apply import (
 )
 
 REMOVED_KEPT = 1000
-"""Disks that are remembered as removed."""
+"""Maximum number of removed disks that are remembered."""
 USES_KEPT = 100
 
 
 def mark_nodes(state: ClusterState, command: MarkNodes) -> Outcome:
-    """Record which nodes answer and which are silent."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     for names, up in ((command.up, True), (command.down, False)):
@@ -52,10 +51,10 @@ def mark_nodes(state: ClusterState, command: MarkNodes) -> Outcome:
 
 
 def put_node(state: ClusterState, command: PutNode) -> Outcome:
-    """Add a node or renew what it says about itself; what others said of it is kept.
+    """Add a node or update its self-reported fields, keeping those set by others.
 
-    A node under the name of another disk replaces that one. Jobs that run when a node joins, or when
-    its machine has started, get a row for it.
+    A node with the same name but another disk replaces the old one. Jobs with `on_join` or
+    `on_boot` get a run when the node joins or its machine reboots.
     """
     old = state.nodes.get(command.node.name)
     node = command.node
@@ -82,7 +81,7 @@ def put_node(state: ClusterState, command: PutNode) -> Outcome:
     rows: list[Run] = []
     if old is None or old.joining:
         rows = _run_on_join(state, node, command)
-    elif old.boot and node.boot not in {"", old.boot}:  # nobody tells it before level 2
+    elif old.boot and node.boot not in {"", old.boot}:  # not reported below feature level 2
         wanted = [job for job in state.jobs.values() if job.spec.target.on_boot]
         rows = _run_once(state, node, command, "boot", wanted)
     return Outcome(node, rows=tuple(rows))
@@ -131,14 +130,13 @@ def _run_once(
 
 
 def freeze_node(state: ClusterState, command: FreezeNode) -> Outcome:
-    """Refuse what is no node; the drill itself is nothing that is agreed on."""
+    """Only check that the node exists. The drill itself is not replicated."""
     if command.name not in state.nodes:
         return refuse("not_found", f"no node is named {command.name!r}")
     return Outcome(None)
 
 
 def drain_node(state: ClusterState, command: DrainNode) -> Outcome:
-    """Stop giving a node new runs, or start again."""
     node = state.nodes.get(command.name)
     if node is None:
         return refuse("not_found", f"no node named {command.name!r}")
@@ -148,7 +146,6 @@ def drain_node(state: ClusterState, command: DrainNode) -> Outcome:
 
 
 def set_log_level(state: ClusterState, command: SetLogLevel) -> Outcome:
-    """Note how much a node is to say about itself."""
     node = state.nodes.get(command.name)
     if node is None:
         return refuse("not_found", f"no node named {command.name!r}")
@@ -162,7 +159,7 @@ def set_log_level(state: ClusterState, command: SetLogLevel) -> Outcome:
 
 
 def remove_node(state: ClusterState, command: RemoveNode) -> Outcome:
-    """Forget a node that is down, or has nothing in hand, and remember its disk as removed."""
+    """Remove a node that is down or idle, and record its disk as removed."""
     node = state.nodes.get(command.name)
     if node is None:
         return refuse("not_found", f"no node named {command.name!r}")
@@ -197,7 +194,7 @@ def _ban(
         return
     state.removed[entry] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
     while len(state.removed) > REMOVED_KEPT:
-        # A worker with a key stays out without an entry; the disk of a member does not.
+        # Evict workers with keys first: they stay locked out without an entry, unlike members.
         with_keys = (disk for disk, it in state.removed.items() if it.revocations)
         others = (disk for disk in with_keys if disk != entry)
         del state.removed[next(others, next(iter(state.removed)))]
@@ -213,7 +210,6 @@ def put_join_token(state: ClusterState, command: PutJoinToken) -> Outcome:
 
 
 def revoke_join_token(state: ClusterState, command: RevokeJoinToken) -> Outcome:
-    """Delete a join token."""
     token = state.join_tokens.pop(command.token_id, None)
     return Outcome(token) if token else refuse("not_found", "no such join token")
 
@@ -226,7 +222,7 @@ def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
 
 
 def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
-    """Spend a use of the token and take the machine in; the value is the role it is to ask for."""
+    """Consume one use of the token and admit the node; the value is the role to request."""
     role = command.role
     token = state.join_tokens.get(command.token_id) if command.token_id else None
     if command.token_id:

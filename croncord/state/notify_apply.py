@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about notifications do to the state. Addresses are sealed before they come here."""
+"""Command handlers for notifications. Channel URLs arrive already encrypted."""
 
 import msgspec
 
@@ -54,7 +54,7 @@ _UNUSUAL_STATES = frozenset({RunState.RUNNING, RunState.SUCCEEDED})
 
 
 def put_channel(state: ClusterState, command: PutChannel) -> Outcome:
-    """Create or replace; what waits for it goes to where it leads from now on."""
+    """Create or replace a channel. Queued deliveries go to the new destination."""
     name = command.channel.name
     if name not in state.channels and len(state.channels) >= CHANNELS_MAX:
         return refuse(
@@ -67,7 +67,7 @@ def put_channel(state: ClusterState, command: PutChannel) -> Outcome:
 
 
 def delete_channel(state: ClusterState, command: DeleteChannel) -> Outcome:
-    """Remove one that nobody names; what waits for it is dropped."""
+    """Delete an unused channel and drop its queued deliveries."""
     channel = state.channels.get(command.name)
     if channel is None:
         return refuse("not_found", f"no channel is named {command.name!r}")
@@ -91,7 +91,6 @@ def delete_channel(state: ClusterState, command: DeleteChannel) -> Outcome:
 
 
 def set_notify_settings(state: ClusterState, command: SetNotifySettings) -> Outcome:
-    """Replace the settings."""
     if unknown := unknown_channel(state, command.settings.channels):
         return refuse("invalid", f"no channel is named {unknown!r}", "channels")
     for route in command.settings.routes:
@@ -109,7 +108,7 @@ def set_notify_settings(state: ClusterState, command: SetNotifySettings) -> Outc
 
 
 def send_report(state: ClusterState, command: SendReport) -> Outcome:
-    """Put it on its way to the mail channels that the settings name."""
+    """Queue the weekly report for the configured email channels."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     rule = state.notify_rule
@@ -130,7 +129,6 @@ def send_report(state: ClusterState, command: SendReport) -> Outcome:
 
 
 def set_public_url(state: ClusterState, command: SetPublicUrl) -> Outcome:
-    """Replace the address by which people reach the cluster."""
     state.notify_settings[NOTIFY_KEY] = msgspec.structs.replace(
         state.notify_rule, public_url=command.url
     )
@@ -138,7 +136,7 @@ def set_public_url(state: ClusterState, command: SetPublicUrl) -> Outcome:
 
 
 def send_test(state: ClusterState, command: SendTest) -> Outcome:
-    """Put a notice on its way that only says that it arrives; the value is its delivery."""
+    """Queue a test notification; the value is its delivery."""
     if command.channel not in state.channels:
         return refuse("not_found", f"no channel is named {command.channel!r}")
     notice = Notice(kind="test", at=command.at, detail=command.by)
@@ -146,7 +144,7 @@ def send_test(state: ClusterState, command: SendTest) -> Outcome:
 
 
 def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
-    """Tell what is true now and was not told; the value holds the ids of those jobs and runs."""
+    """Raise the alerts that are new and still apply; the value is their job and run IDs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     end_delay_alert(state, command)
@@ -193,7 +191,7 @@ def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
 
 
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:
-    """Note on a run's row how it is unusual, and tell it; once for each run."""
+    """Record an anomaly on a run and send a notification, once per run."""
     run = state.run(found.run_id)
     job = state.jobs.get(run.job_id) if run is not None else None
     if run is None or job is None or run.unusual or run.state not in _UNUSUAL_STATES:
@@ -208,7 +206,7 @@ def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) 
 
 
 def record_deliveries(state: ClusterState, command: RecordDeliveries) -> Outcome:
-    """Confirm and note; the value holds the ids that changed."""
+    """Record delivery results; the value is the IDs of the changed deliveries."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     changed: list[str] = []
@@ -247,7 +245,7 @@ def _record(
         finish(state, tried, command.at)
         left = delivery.notice.more - result.more
         if left > 0:
-            # More ticks were added while the notice was on its way: they are told by another one.
+            # More missed runs were merged in during delivery. Report them in a new notification.
             rest = msgspec.structs.replace(delivery.notice, more=left - 1)
             post(state, f"{delivery.id}.{left}", delivery.channel, rest, command.at)
     elif result.is_unconfirmed and tried.unconfirmed >= UNCONFIRMED_MAX:
@@ -271,7 +269,8 @@ def _record(
             ),
         )
     elif state.level >= 2 and not result.reached:
-        # The leader leaves the channel alone. If this one waited by itself, later ones would pass it.
+        # The leader backs off the whole channel. A per-delivery delay would let later ones overtake
+        # this one.
         state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=command.at)
     else:
         next_at = next_try(command.at, tries, reached=result.reached)

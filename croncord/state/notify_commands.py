@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands about notifications. `croncord.state.commands` puts them among all others."""
+"""Notification commands."""
 
 from typing import Annotated
 
@@ -10,25 +10,25 @@ from croncord.state.command import Command, LeaderCommand, Part
 
 
 class PutChannel(Command, frozen=True, kw_only=True, tag="PutChannel"):
-    """Create a channel, or replace it."""
+    """Create or replace a channel."""
 
     channel: Channel
 
 
 class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
-    """Remove a channel; refused while a job or the settings name it."""
+    """Delete a channel. Rejected while a job or the notification settings use it."""
 
     name: str
 
 
 class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettings"):
-    """Replace the cluster's own settings for notifications."""
+    """Replace the cluster's notification settings."""
 
     settings: NotifySettings
 
 
 class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
-    """Say where people reach the cluster; the other settings stay as they are."""
+    """Set the cluster's public URL without changing other settings."""
 
     needs_level = 2
 
@@ -36,19 +36,19 @@ class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
 
 
 class SendTest(Command, frozen=True, kw_only=True, tag="SendTest"):
-    """Send a notice to a channel to see whether it arrives. The same id twice sends one."""
+    """Send a test notification to a channel. Idempotent per `delivery_id`."""
 
     delivery_id: str
     channel: str
 
 
 class Deadline(Part, frozen=True, kw_only=True):
-    """By when an open run must have ended."""
+    """The deadline of an active run."""
 
     run_id: str
     at: Instant
     detail: str = ""
-    """Why it will hardly be kept, before that time."""
+    """For an early warning: why the deadline will probably be missed."""
 
 
 class MissedDeadline(Part, frozen=True, kw_only=True):
@@ -65,28 +65,28 @@ class MissedDeadline(Part, frozen=True, kw_only=True):
 
 
 class UnusualRun(Part, frozen=True, kw_only=True):
-    """How a run is far from what is usual for its job."""
+    """A run that deviates from its job's usual behavior, with a description."""
 
     run_id: str
     text: str
 
 
 class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
-    """Tell of what only the passing of time makes true; refused for what is not true (any more)."""
+    """Raise time-based alerts. Entries whose condition no longer holds are ignored."""
 
     late: tuple[str, ...] = ()
-    """Ids of jobs without a success for longer than they say."""
+    """IDs of jobs that have not succeeded within their expected interval."""
     too_long: tuple[str, ...] = ()
-    """Ids of runs that go on for longer than their jobs say."""
+    """IDs of runs that exceed their job's duration threshold."""
     deadlines: Annotated[tuple[Deadline, ...], since(2)] = ()
-    """Of runs that will hardly end, or did not end, in time."""
+    """Deadlines that active runs have missed or will probably miss."""
     unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
     ends_delay_alert: Annotated[bool, since(4)] = False
 
 
 class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
-    """Put the weekly report on its way; one that was sent is not sent again."""
+    """Queue the weekly report, unless it was already sent."""
 
     needs_level = 2
 
@@ -95,28 +95,28 @@ class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
 
 
 class DeliveryResult(Part, frozen=True, kw_only=True):
-    """How an attempt to hand a notice over ended."""
+    """The result of one delivery attempt."""
 
     delivery_id: str
     at: Instant
     error: str = ""
-    """Empty: the channel took it."""
+    """Empty on success."""
     reached: bool = False
-    """Whether something answered, if only to refuse."""
+    """Whether the destination responded, even with an error."""
     more: int = 0
-    """The notice's `more` as it was handed over; it may have grown since."""
+    """The notification's `more` when it was sent. It may have grown since."""
     left: Annotated[tuple[str, ...], since(2)] = ()
-    """Who of several receivers is still to get it, when others took it."""
+    """Recipients that still need it after a partial delivery."""
     refused: Annotated[str, since(2)] = ""
-    """Who of them will not get it, and why."""
+    """Recipients that were permanently rejected, with the reasons."""
     answer: Annotated[str, since(2)] = ""
-    """What the channel said when it took it."""
+    """The destination's response on success."""
     is_unconfirmed: Annotated[bool, since(4)] = False
     """Whether the failed attempt transmitted a complete email, which may have been delivered."""
 
 
 class RecordDeliveries(LeaderCommand, frozen=True, kw_only=True, tag="RecordDeliveries"):
-    """Confirm what was delivered, note what was not. What was confirmed already stays so."""
+    """Record successful and failed delivery attempts. Finished deliveries do not change."""
 
     results: tuple[DeliveryResult, ...]
     sent: Annotated[tuple[str, ...], since(4)] = ()

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The agreed tables about notifications: a part of the cluster's state."""
+"""The notification tables of the replicated state."""
 
 from croncord.domain.notifications.delay_alert import Delays
 from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
@@ -17,22 +17,21 @@ class NotifyTables:
         self.notify_settings: Table[NotifySettings] = Table()
         """At most one entry, named `cluster`; see `notify_rule`."""
         self.watches: Table[Watch] = Table()
-        """Of the jobs that are in trouble, or must succeed within some time."""
+        """Alert state of the jobs that have an open alert or must succeed within an interval."""
         self.external_runs: Table[ExternalRuns] = Table()
         """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
         self.delays: Table[Delays] = Table()
         """At most one entry, named `cluster`; see `cluster_delays`. Since feature level 4."""
         self.deliveries: Table[Delivery] = Table()
-        """Notices that no channel has taken yet, oldest first."""
+        """Queued deliveries, oldest first."""
         self.delivered: Table[Delivery] = Table()
-        """The last ones that were taken, or dropped."""
+        """The most recent completed or dropped deliveries."""
 
     @property
     def cluster_delays(self) -> Delays:
-        """The cluster's own recent delays."""
         return self.delays.get(NOTIFY_KEY) or Delays()
 
     @property
     def notify_rule(self) -> NotifySettings:
-        """The cluster's own settings for notifications."""
+        """The cluster's notification settings."""
         return self.notify_settings.get(NOTIFY_KEY) or NotifySettings()

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The open runs and their indexes: a part of the cluster state.
+"""The active (queued or running) runs of the replicated state, and their indexes.
 
 A job can have thousands of queued runs. Code that runs for each command or plan reads one of the
 narrower indexes, so that its cost does not depend on them.
@@ -23,7 +23,7 @@ K = TypeVar("K")
 
 
 class _Groups(dict[K, dict[str, Run]], Generic[K]):
-    """Runs by a key and their id, each group in the order of its runs' last changes."""
+    """Runs by key and run ID. Each group is ordered by last change."""
 
     def runs(self, key: K) -> Collection[Run]:
         return self[key].values() if key in self else ()
@@ -127,7 +127,7 @@ class OpenRuns(RecentRuns):
         return sorted(runs, key=queue_order) if self.level >= 4 else list(runs)
 
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
-        """Return a copy of the job's open runs; with a target only those for that node."""
+        """Return a copy of the job's active runs, optionally only those for one target node."""
         return list(self._open.by_job.runs((job_id, target)))
 
     def count_runs(self, job_id: str, target: str = "") -> int:
@@ -147,7 +147,7 @@ class OpenRuns(RecentRuns):
         return self._open.later.keys()
 
     def jobs_with_runs(self) -> Collection[str]:
-        """Return the ids of the jobs that have open runs."""
+        """Return the IDs of the jobs that have active runs."""
         return self._open.versions.keys()
 
     def pending_catch_ups(self) -> dict[str, int]:
@@ -155,11 +155,11 @@ class OpenRuns(RecentRuns):
         return {job_id: len(runs) for job_id, runs in self._open.catching_up.items()}
 
     def runs_of_flow(self, flow_id: str) -> Collection[Run]:
-        """Return the open runs of a workflow run."""
+        """Return the active runs of a workflow run."""
         return self._open.by_flow.runs(flow_id)
 
     def runs_of_node(self, name: str) -> list[Run]:
-        """Return a copy of the open runs that are assigned to a node."""
+        """Return a copy of the active runs that are assigned to a node."""
         return list(self._open.by_node.runs(name))
 
     def unclaimed_runs(self, name: str) -> Collection[Run]:
@@ -167,7 +167,7 @@ class OpenRuns(RecentRuns):
         return self._open.unclaimed.runs(name)
 
     def nodes_with_runs(self) -> list[str]:
-        """Return the names that open runs are assigned to, members or not."""
+        """Return the node names that runs are assigned to, including removed nodes."""
         return list(self._open.by_node)
 
     def load_of(self, name: str, *, without: str = "") -> int:
@@ -188,7 +188,7 @@ class OpenRuns(RecentRuns):
         locks: Sequence[str],
         granted: Mapping[str, Mapping[str, int]] = MappingProxyType({}),
     ) -> str:
-        """Return what keeps a run from holding its locks, as a sentence; empty if nothing does.
+        """Return a message naming a lock that the run cannot acquire; empty if there is none.
 
         `granted` are holders that are not in the state yet.
         """
@@ -222,6 +222,7 @@ class OpenRuns(RecentRuns):
         queued = {run.id: run for run in self.open_runs.values() if run.is_queued}
         assert self.queues.runs == queued, "queued runs are indexed"
         for name, holders in self._open.held.items():
-            # A run that returns with its node holds its locks beside those that got them meanwhile.
+            # A reconnected run keeps its locks in addition to the runs that acquired them
+            # meanwhile.
             given = [run_id for run_id in holders if self.open_runs[run_id].reconnected is None]
             assert len(given) <= min(holders.values()), f"{name} is held as often as it may be"

@@ -1,9 +1,7 @@
-"""The outcome of a command as bytes, to be given again when the command is repeated.
+"""Encoding of command outcomes, which are stored to answer repeated commands.
 
-    msgpack [kind of the value, refusal or nil, value]
-
-The kind names the type, so that the value comes back as what it was. Ledger rows are left out: they
-were told when the command was applied.
+The format is msgpack `[kind, refusal or nil, value]`. The kind names the value's type for decoding.
+Run records are omitted: they were published when the command was applied.
 """
 
 from types import MappingProxyType
@@ -35,7 +33,7 @@ _KINDS: Final = MappingProxyType(
         _PLAIN: bool | int | str | dict[str, int] | None,
     }
 )
-"""Names on disk, for ever, and what they stand for."""
+"""Stored type names, which must never change, and their types."""
 _NAMES: Final = MappingProxyType({tuple: "tuple"} | {kind: name for name, kind in _KINDS.items()})
 
 
@@ -51,13 +49,13 @@ _decoders = {name: msgspec.msgpack.Decoder(kind) for name, kind in _KINDS.items(
 
 
 def encode_outcome(outcome: Outcome) -> bytes:
-    """Return the bytes of an outcome, the same on every node."""
+    """Encode an outcome identically on every node."""
     kind = _NAMES.get(type(outcome.value), _PLAIN)
     return _encode(_Kept(kind, outcome.refusal, msgspec.Raw(_encode(outcome.value))))
 
 
 def decode_outcome(data: bytes) -> Outcome:
-    """Read what `encode_outcome` wrote, without the rows."""
+    """Decode the output of `encode_outcome`, which has no run records."""
     kept = _decode(data)
     value: Any = _decoders[kept.kind].decode(kept.value)
     return Outcome(value=value, refusal=kept.refusal)

@@ -1,10 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What `CloseLogs` does: the output of an attempt whose node was lost gets a size and a digest.
+"""Handler for `CloseLogs`, which finalizes the logs of an attempt whose node was lost.
 
-As in BookKeeper (Apache), closing is a compare-and-swap of the agreed record: whoever gathered the
-copies names the digest it found there, and the first one wins. Only the writer of a run that is still
-lost may add to a closed output, by naming the agreed digest; once another attempt took over, or the
-row has another end, what was agreed is final.
+As in Apache BookKeeper, closing is a compare-and-swap on the committed record: the node that
+collected the copies names the digest that it read, and the first command wins. Only the writer of a
+run that is still lost may extend a closed log, by naming the committed digest. Once another attempt
+has taken over or the run has another result, the log is final.
 """
 
 import msgspec
@@ -16,7 +16,7 @@ from croncord.state.state import ClusterState, Outcome
 
 
 def close_logs(state: ClusterState, command: CloseLogs) -> Outcome:
-    """Write the outputs' size and digest into their rows; the value holds the ids that changed."""
+    """Store the logs' size and digest in their run records; the value is the changed IDs."""
     rows: list[Run] = []
     closed: list[str] = []
     for closure in command.closures:

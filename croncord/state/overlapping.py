@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What a job's overlap policy keeps from being in hand side by side."""
+"""Finds the runs that conflict under a job's concurrency policy."""
 
 from collections.abc import Callable, Iterable
 
@@ -12,9 +12,9 @@ from croncord.state.state import ClusterState
 
 
 def overlapping_runs(state: ClusterState, job: Job, run_id: str, target: str) -> list[Run]:
-    """Return the other open runs that a run for that target may have to wait for.
+    """Return the other active runs that a run for that target may have to wait for.
 
-    Runs of a backfill are outside of it: they have a limit of their own.
+    Backfill runs are excluded: they have their own limit.
     """
     return _others_in_scope(state.runs_of_job, job, run_id, target)
 
@@ -38,20 +38,20 @@ def active_in_backfill(state: ClusterState, run: Run) -> list[Run]:
 
 
 def blocking_run(state: ClusterState, job: Job, run_id: str, target: str) -> str:
-    """Return the run in hand that the job's policy does not allow another beside, or nothing."""
+    """Return the ID of an assigned run that blocks this one under the policy, or empty."""
     if job.spec.overlap == "allow":
         return ""
     active = [other.id for other in overlapping_active_runs(state, job, run_id, target)]
-    if state.level >= 2:  # their order is another one on a node that began with a snapshot
+    if state.level >= 2:  # the index order differs on a node that restored a snapshot
         active.sort()
     return next(iter(active), "")
 
 
 def running_beside(state: ClusterState, run: Run) -> str:
-    """Return a running run that one which was given to a node may not start beside, or nothing.
+    """Return the ID of a running run that blocks this assigned run, or empty.
 
-    There is one when its node was silent, and came back with it after the other was given out. A job that
-    allows it by now has one at any time, so nothing waits for that.
+    This happens when an unreachable node reconnects with a run after this one was assigned. If the
+    job now allows overlap, nothing blocks, because it may always have a running run.
     """
     job = state.job_version(run.job_id, run.job_version)
     if job is None or run.trigger is Trigger.BACKFILL:

@@ -81,7 +81,7 @@ def attach_ping_log(state: ClusterState, command: AttachPingLog) -> Outcome:
 
 
 def check_external_runs(state: ClusterState, command: CheckExternalRuns) -> Outcome:
-    """Alert about overdue runs and end them, each once. Forget the runs of revoked ping URLs."""
+    """Alert on overdue runs and time them out, once each. Drop runs of revoked ping URLs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     rows: list[Run] = []
@@ -136,7 +136,7 @@ class _Tracker:
             self._runs = replace(self._runs, messages=messages)
 
     def end(self, ping: RecordPing) -> Run | None:
-        """Record a result. Returns its run record, or None if the result was recorded before."""
+        """Record a result. Return its run record, or None for a duplicate."""
         result = RunState.SUCCEEDED if ping.event == "success" else RunState.FAILED
         before = next((it for it in self._runs.ended if it.rid == ping.rid), None)
         if run := self._runs.active_run(ping.rid):
@@ -152,7 +152,8 @@ class _Tracker:
         elif ping.rid and before and before.state is result and _is_recent(before, ping.at):
             return None
         else:
-            # Only a start that was reported below feature level 4 is known in this way alone.
+            # The ping URL's `begun_at` is the only record of a start reported below feature level
+            # 4.
             begun_at = None if ping.rid or self._runs.active else self._address.begun_at
             run = self._new(ping.rid, min(begun_at or ping.at, ping.at))
             row = replace(self._record(run, result), started_at=begun_at and run.started_at)

@@ -1,7 +1,7 @@
-"""The port of the agreed state: read it, change it, watch it.
+"""The interface for reading, changing and watching the replicated state.
 
-Everything here is called on the event loop's thread. `ClusterState` changes only on that thread,
-between awaits, so a function that does not await sees one consistent state.
+All methods are called on the event loop thread. `ClusterState` changes only on that thread, between
+awaits, so a function that does not await sees a consistent state.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,9 +17,9 @@ class Unreached(msgspec.Struct, frozen=True):
     """A node to which this one has no Raft connection."""
 
     reason: str
-    """As a predicate: `does not answer`."""
+    """A phrase that follows the node's name, such as `does not answer`."""
     seconds: float
-    """Since there was one, or since the first attempt."""
+    """Time since the last connection, or since the first attempt."""
 
 
 class RefusedCopy(msgspec.Struct, frozen=True):
@@ -28,21 +28,22 @@ class RefusedCopy(msgspec.Struct, frozen=True):
     origin: str
     """The IP address that it connected from, and the Raft address that it advertised."""
     seconds: float
-    """Since it was last refused."""
+    """Time since it was last rejected."""
 
 
 class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """What this node knows about the Raft group."""
+    """This node's view of the Raft group."""
 
     name: str
     role: Literal["leader", "follower", "candidate", "observer"]
     leader: str | None
-    """The leader's node name, or None when this node knows none that still answers."""
+    """The leader's name, or None if no reachable leader is known."""
     term: int
     commit_index: int
     applied_index: int
     has_quorum: bool
-    """On the leader: a majority answered within an election timeout. Elsewhere: a leader is known."""
+    """On the leader: a quorum responded within an election timeout. Elsewhere: a leader is
+    known."""
     contact_age_seconds: float
     """Since this node last heard from a leader (0 on the leader)."""
     members: tuple[str, ...]
@@ -55,18 +56,18 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     learners: tuple[str, ...] = ()
     """On the leader: nodes that receive the log and do not vote."""
     disk: str = ""
-    """Names this node's disk; a wiped node has another one."""
+    """ID of this node's disk. It changes when the node is wiped."""
     is_settled: bool = True
-    """False on a voter whose disk is empty or was wiped, until it may vote and count."""
+    """False on a voter with an empty or wiped disk, until it may vote and count toward the
+    quorum."""
     rolled_back: bool = False
-    """Whether this node's disk was found to be older than it was, as that of a restored snapshot is.
-
-    It stays so until the process ends; `is_settled` says when all is made up for.
-    """
+    """Whether this node's disk was rolled back, for example by restoring a disk snapshot. It stays
+    true until the process exits; `is_settled` shows when the node has recovered."""
     is_expelled: bool = False
-    """Whether other nodes said that this node's disk was removed from the cluster, for good."""
+    """Whether other nodes reported that this node's disk was permanently removed."""
     refusal: str = ""
-    """Why this node's disk takes no entries at present; it takes no part until it does."""
+    """Why this node's disk currently rejects writes. The node does not participate until that
+    ends."""
 
     @property
     def counts(self) -> bool:
@@ -79,20 +80,20 @@ AppliedListener = Callable[[int, AnyCommand, Outcome], None]
 
 
 WhatFollows = Callable[[TriggerRun], Sequence[AnyCommand]]
-"""Says what would be proposed as soon as a run that somebody asks for was agreed."""
+"""Returns the commands that would be proposed as soon as a manual run is committed."""
 
 
 def nothing_follows(_asked: TriggerRun) -> Sequence[AnyCommand]:
-    """Leave all that follows for later."""
+    """Return no follow-up commands."""
     return ()
 
 
 async def nothing_to_wait_for() -> None:
-    """Return at once: the journal may be cut at any time."""
+    """Return immediately: the Raft log may be compacted at any time."""
 
 
 class AgreedState(Protocol):
-    """What a machine that runs scripts needs: what is agreed about them, and the way to change it."""
+    """The part of the replicated state interface that a node needs to execute runs."""
 
     @property
     def state(self) -> ClusterState:
@@ -108,13 +109,13 @@ class AgreedState(Protocol):
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
     ) -> Outcome:
-        """Have the command agreed and applied, also on this node, and return its outcome.
+        """Commit the command, wait until this node has applied it, and return its outcome.
 
-        The same `request_id` (16 bytes) is applied once, however often it is proposed, and gives
-        the first outcome, without its rows.
-        Raises NeedsUpgrade when the cluster's level does not know what the command holds.
-        Works on any node; followers pass it to the leader.
-        Raises NoLeader when it surely was not sent, OutcomeUnknown when it may yet be applied.
+        Works on any node; followers forward it to the leader. A `request_id` (16 bytes) is applied
+        only once, and repeats get the first outcome without its run records.
+
+        Raises NeedsUpgrade if the command requires a higher feature level, NoLeader if it was
+        definitely not sent, and OutcomeUnknown if it may still be applied.
         """
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:
@@ -124,20 +125,20 @@ class AgreedState(Protocol):
         """
 
     def subscribe(self, listener: Callable[..., None]) -> Callable[[], None]:
-        """Call the listener after each change from now on; returns how to stop that."""
+        """Call the listener after each change. Return an unsubscribe function."""
 
 
 class Replica(AgreedState, Protocol):
-    """A member's copy of all that is agreed."""
+    """A member's full copy of the replicated state."""
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
         """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
 
     def own_term(self) -> int:
-        """Return the term that this node leads in if its state is enough to decide from, else 0.
+        """Return the term if this node leads and can decide from its local state, else 0.
 
-        What is decided so must be proposed with that `own_term`: then it is agreed only while this node
-        still leads. That spares the question to the others whether it does.
+        Pass it to `propose` as `own_term`. The command then commits only if this node still leads,
+        which saves the round trip that confirms leadership.
         """
 
     async def propose(
@@ -148,29 +149,29 @@ class Replica(AgreedState, Protocol):
         request_id: bytes | None = None,
         own_term: int = 0,
     ) -> Outcome:
-        """Do as `AgreedState` says. Raises LeaderChanged when it was not agreed in that term and never will be."""
+        """Propose as in `AgreedState`. Raises LeaderChanged if it cannot commit in `own_term`."""
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
-        """Call the listener for each applied command from now on; returns how to stop that."""
+        """Call the listener for each applied command. Return an unsubscribe function."""
 
     def on_restored(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call the listener when a snapshot took the state's place; returns how to stop that.
+        """Call the listener when a snapshot replaces the state. Return an unsubscribe function.
 
-        What the commands in between made final has passed this node by.
+        This node never sees the run records that the skipped commands finalized.
         """
 
     def agree_along(self, what_follows: WhatFollows) -> None:
-        """Have what follows from a request for a run agreed together with it, which saves a round.
+        """Commit a run request's follow-up commands together with it, saving a round trip.
 
-        It is asked on the leader, with the state that the request will change. Should another change come
-        before the request, what follows is left out.
+        `what_follows` is called on the leader with the state that the request will change. If
+        another change precedes the request, the follow-up commands are omitted.
         """
 
     def answering(self) -> frozenset[str]:
-        """As leader, return the members that answered just now, this node included."""
+        """On the leader, return the members that responded recently, including this node."""
 
     def on_status_change(self, listener: Callable[[ReplicaStatus], None]) -> Callable[[], None]:
-        """Call the listener when role, leader, term or quorum change; returns how to stop that."""
+        """Subscribe to role, leader, term and quorum changes. Return an unsubscribe function."""
 
     async def transfer_leadership(self, *, timeout_seconds: float = 5.0) -> None:
         """Give leadership to another node and return when this one no longer leads.

@@ -61,7 +61,7 @@ class RecentRuns(NotifyTables):
         return self._last_state.get(job_id)
 
     def last_due(self, job_id: str) -> datetime | None:
-        """Return the nominal time of the job's last run in `recent`, from an index."""
+        """Return the scheduled time of the job's last run in `recent`, from an index."""
         return self._last_due.get(job_id)
 
     def drop_recent_after(self, job_id: str, at: datetime) -> None:

@@ -1,9 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A node comes back with scripts that were taken for lost: their runs are followed again.
+"""Restores lost runs when their node reconnects with the scripts still running.
 
-While a node is silent nobody can know whether its scripts live. Its runs end as `lost`, and what their
-jobs say of that decides what starts meanwhile. When it is back and a script still runs, the run is
-running again: it can be killed, and counts for overlap, locks and places like any other.
+While a node is unreachable, the state of its scripts is unknown. Its runs end as `lost`, and their
+jobs' settings decide what starts meanwhile. If a script is still running when the node returns, its
+run becomes running again: it can be killed and counts toward the concurrency policy, locks and
+capacity.
 """
 
 from datetime import datetime
@@ -18,9 +19,9 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 
 def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> Run | None:
-    """Return the row of a node's attempt that was taken for lost and that it may go on with.
+    """Return the record of a lost attempt that its node may resume.
 
-    Not when a further attempt was begun meanwhile, nor when the job was deleted.
+    Returns None if another attempt has started or the job was deleted.
     """
     run = state.lost.get(run_id) or state.open_runs.get(run_id)
     if run is not None and run.state is RunState.PENDING and run.attempts:
@@ -31,9 +32,9 @@ def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> R
 
 
 def reconnect_runs(state: ClusterState, command: ReconnectRuns) -> Outcome:
-    """Let runs go on that were taken for lost; the value holds the accepted ids.
+    """Set lost runs back to running; the value is the accepted IDs.
 
-    Only of a node that answers: the leader would take them for lost again.
+    The node must be marked up, or the leader would mark the runs lost again.
     """
     node = state.nodes.get(command.node)
     if node is None or not node.up:
@@ -61,7 +62,7 @@ def reconnect_runs(state: ClusterState, command: ReconnectRuns) -> Outcome:
 
 
 def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
-    """Return the row of a lost run with a note that its node is back."""
+    """Return a lost run's record with the reconnection noted."""
     before = run.reconnected
     had_ended = run.id in state.lost or (before is not None and before.had_ended)
     note = Reconnected(lost_at=run.finished_at or at, at=at, had_ended=had_ended)
@@ -69,7 +70,7 @@ def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
 
 
 def may_still_run(state: ClusterState, run_id: str) -> Run | None:
-    """Return the row of a lost run whose node fell silent, so that its script may live on."""
+    """Return a lost run whose script may still be running on an unreachable node."""
     run = state.lost.get(run_id) if state.level >= 2 else None
     is_away = run is not None and run.reason is Reason.NODE_DOWN and run.node in state.nodes
     return run if is_away else None

@@ -1,18 +1,18 @@
-"""Which requests were applied already, so that a repeated one changes nothing.
+"""Request deduplication, which makes repeated proposals idempotent.
 
-A proposer whose command may have been lost repeats it under the same id. The log may then hold it
-twice; only the first one counts, and the second one gets the first one's outcome. Both maps are
-part of the agreed state (every node forgets the same ids at the same entry) and of every snapshot.
+A proposer repeats a possibly lost command with the same ID, so the Raft log may contain it twice.
+Only the first is applied, and the second gets its outcome. Both maps are part of the replicated
+state (every node evicts the same IDs at the same entry) and of every snapshot.
 """
 
 from collections import deque
 from collections.abc import Iterable
 
 REQUESTS_KEPT = 65_536
-"""Far more than can be under way between a command and its last repetition."""
+"""Far more than can be applied between a command and its last retry."""
 OUTCOMES_KEPT = 4096
 OUTCOME_BYTES_KEPT = 8 * 1024 * 1024
-"""Outcomes are forgotten sooner than ids: a repetition that comes later still changes nothing."""
+"""Outcomes are evicted sooner than IDs. A later retry still changes nothing."""
 
 _MARK = b"\xffk"
 _STEM_BYTES = 10
@@ -39,13 +39,13 @@ class AppliedRequests:
         self._applied: dict[bytes, None] = dict.fromkeys(request_ids)
         self._outcomes: dict[bytes, bytes] = dict(outcomes)
         self._outcome_bytes = sum(map(len, self._outcomes.values()))
-        # To find its first key, a dict passes over all that were deleted before it.
+        # Finding a dict's first key is slow after many deletions from the front.
         self._applied_in_order = deque(self._applied)
         self._outcomes_in_order = deque(self._outcomes)
         self._variants = {it[:_STEM_BYTES]: it for it in self._applied if it.startswith(_MARK)}
 
     def note(self, request_id: bytes) -> bool:
-        """Remember an id; False when it was applied before."""
+        """Record an ID. Return False if it was already applied."""
         if request_id in self._applied:
             return False
         self._applied[request_id] = None
@@ -64,7 +64,7 @@ class AppliedRequests:
         return request_id if request_id in self._applied else self._variants.get(_stem(request_id))
 
     def remember(self, request_id: bytes, outcome: bytes) -> None:
-        """Keep what came of a request that was just noted; the oldest outcomes are forgotten."""
+        """Store the outcome of the request that was just recorded, evicting the oldest ones."""
         self._outcomes[request_id] = outcome
         self._outcomes_in_order.append(request_id)
         self._outcome_bytes += len(outcome)
@@ -73,7 +73,7 @@ class AppliedRequests:
             self._outcome_bytes -= len(self._outcomes.pop(oldest))
 
     def outcome(self, request_id: bytes) -> bytes | None:
-        """Return what came of a request, None when that is not known any more."""
+        """Return a request's outcome, or None if it is no longer stored."""
         return self._outcomes.get(request_id)
 
     def copy(self) -> list[bytes]:
@@ -85,5 +85,5 @@ class AppliedRequests:
         return list(self._outcomes.items())
 
     def is_new(self, request_id: bytes) -> bool:
-        """Whether an id was not applied yet, as far as is remembered."""
+        """Check that an ID is not among the recorded ones."""
         return request_id not in self._applied

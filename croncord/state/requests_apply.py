@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The commands that request a run: a new one, or the repetition of a step in its workflow run."""
+"""Command handlers for manual runs, reruns and workflow resumes."""
 
 import msgspec
 
@@ -29,9 +29,9 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 
 def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
-    """Create a pending run for the planner to place, one per node for an every-node job.
+    """Queue a run for the scheduler to place, or one per node for an every-node job.
 
-    The value is the first of them; a known idempotency key gives its first run.
+    The value is the first of them. A known idempotency key returns its original run.
     """
     job = state.jobs.get(command.job_id)
     if job is None:
@@ -80,7 +80,7 @@ def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | N
 
 
 def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
-    """Refuse a request whose run could not start, while the caller is still there to hear it."""
+    """Reject a request whose run could not start, so that the caller gets the error."""
     if run.is_later and has_many_later(state, job):
         return refuse(
             "conflict",
@@ -117,7 +117,10 @@ def _limit_reached(state: ClusterState, job: Job, run: Run) -> str:
 
 
 def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
-    """Create a pending run in the same workflow run; the value is that run, or its id once it is long over."""
+    """Queue a run in the same workflow run.
+
+    The value is that run, or only its ID if the state no longer holds it.
+    """
     job = state.jobs.get(command.job_id)
     if job is None:
         return refuse("not_found", "no such job")
@@ -153,7 +156,7 @@ def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
 
 
 def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -> list[Run]:
-    """Detach the active runs that a repetition makes outdated; returns those that it cancels."""
+    """Detach the active runs that a repetition supersedes. Return those that it cancels."""
     rows: list[Run] = []
     for other in detach_superseded(state, job, run):
         if other.awaits_approval:  # it could otherwise run last, with outdated inputs

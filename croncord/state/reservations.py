@@ -25,7 +25,7 @@ def is_accepted(state: ClusterState, name: str, job: Job | None) -> bool:
 
 
 def unassign_refused(state: ClusterState, runs: Iterable[Run]) -> None:
-    """Queue those of the runs again that are assigned to a node that may no longer claim them."""
+    """Requeue the unclaimed runs whose assigned node no longer accepts their job."""
     for run in state.in_order(runs):
         if run.state is not RunState.PENDING or run.node is None:
             continue

@@ -1,8 +1,8 @@
-"""What a backup's state becomes when a new cluster begins with it. Pure.
+"""Converts a backup's state into the initial state of a new cluster. Does no I/O.
 
-Nobody knows what the old cluster did after the backup was taken, and its machines are gone. So what was
-open then is closed, what was due since then gets a row that says so and is not launched, and nothing
-follows from either: no retry, no dependent job, no pause after failures.
+The old cluster's activity after the backup is unknown, and its nodes are gone. Runs that were
+active are therefore closed, and runs that became due since are recorded as skipped. Neither
+triggers retries, downstream jobs or a pause after failures.
 """
 
 from collections import deque
@@ -27,38 +27,40 @@ from croncord.state.workers_apply import removal_record
 
 BY = "restore"
 FENCE_STEP = 2**32
-"""More launches than the old cluster can have decided after the backup: fences must not repeat."""
+"""More runs than the old cluster can have started since the backup: fencing tokens must not
+repeat."""
 
 
 class History(Protocol):
-    """The ledger and the outputs of the backup, as far as they are in it, on this disk already."""
+    """The run history and logs that the backup contains, already restored to this disk."""
 
     def row(self, run_id: str) -> Run | None:
-        """Return the row of a run that ended; it is newer than what the state says."""
+        """Return a finished run's record, which is newer than the state's."""
 
     def holds(self, run_id: str, attempt: int) -> bool:
-        """Whether the output of an attempt is here."""
+        """Check whether an attempt's logs were restored."""
 
 
 class Beginning(msgspec.Struct, frozen=True, kw_only=True):
-    """How the new cluster begins."""
+    """Initial parameters of the restored cluster."""
 
     at: Instant
-    """What was due up to then lies in the past."""
+    """The restore time. Runs due up to this time are in the past."""
     backup_at: Instant
     cluster_id: str
     session_key: bytes
     nodes: tuple[Node, ...]
-    """Machines that are let in: the first one and those of its `peer` list."""
+    """The initial members: the first node and those in its `peer` list."""
     rows_per_job: int
-    """So many of the newest ticks in the gap get a row; older ones would be deleted again at once."""
+    """Maximum skipped-run records per job for the gap. Retention would delete older ones at
+    once."""
     catch_up: bool = False
-    """Leave the ticks in the gap to each job's misfire policy."""
+    """Leave the runs due in the gap to each job's misfire policy."""
     paused: bool = False
 
 
 class Restoring:
-    """Changes the state of a backup into one that a new cluster can begin with."""
+    """Converts the state of a backup in place."""
 
     def __init__(self, state: ClusterState, beginning: Beginning, history: History) -> None:
         self._state = state
@@ -67,12 +69,12 @@ class Restoring:
         self.lost = 0
         """Runs that were running."""
         self.not_launched = 0
-        """Runs that waited."""
+        """Runs that were queued."""
         self.ticks = 0
-        """In the gap, those with a row of their own."""
+        """Run records created for scheduled times in the gap."""
 
     def steps(self) -> Iterator[list[Run]]:
-        """Do it, yielding the rows that become final on the way."""
+        """Perform the conversion, yielding the run records that become final."""
         state, beginning, history = self._state, self._beginning, self._history
         yield from self._close_open_runs()
         for job in sorted(state.jobs.values(), key=lambda job: job.id):
@@ -113,13 +115,13 @@ class Restoring:
             row = _as_here(row, beginning, self._history)
             state.close_run(row)
             yield [row]
-        # The truth about them went with the disks of the old cluster.
+        # Their real results were lost with the old cluster's disks.
         state.lost.clear()
         state.unclosed.clear()
         state.external_runs.clear()  # their results may have gone to the old cluster
 
     def _skip_gap(self, job: Job) -> list[Run]:
-        """Give the ticks between the backup and now their rows, and move the job past them."""
+        """Record the runs due between the backup and now as skipped, and advance the job."""
         state, beginning, history = self._state, self._beginning, self._history
         if job.next_due is None or job.next_due > beginning.at:
             return []
@@ -151,7 +153,7 @@ def _as_here(row: Run, beginning: Beginning, history: History) -> Run:
 
 
 def _rows_of(state: ClusterState, job: Job, tick: datetime, beginning: Beginning) -> Iterator[Run]:
-    """Yield the row of a tick, or one for each node that an every-node job had."""
+    """Yield the skipped record for a scheduled time, one per node for an every-node job."""
     targets = _targets(state, job)
     for index, target in enumerate(targets):
         yield Run(
@@ -185,7 +187,7 @@ def _targets(state: ClusterState, job: Job) -> list[str]:
 
 
 def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
-    """Move the job past ticks whose rows are in the backup's ledger: they had their turn."""
+    """Advance the job past scheduled times that are already in the backup's run history."""
     targets = _targets(state, job)
     for tick in undecided_ticks(job):
         if all(history.row(tick_run_id(job, tick, target)) is None for target in targets):
@@ -195,7 +197,7 @@ def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
 
 
 def _take_over(state: ClusterState, beginning: Beginning) -> None:
-    """Give the cluster its new identity and members; the old disks are out for good."""
+    """Set the cluster's new identity and members, and permanently ban the old disks."""
     for node in state.nodes.values():
         if node.disk:
             state.removed[node.disk] = removal_record(state, node, beginning.at, BY)
@@ -216,7 +218,7 @@ def _take_over(state: ClusterState, beginning: Beginning) -> None:
 
 
 def on_disk_of(run: Run, name: str, held: Callable[[str, int], bool]) -> Run:
-    """Return a row as the first node of the new cluster has it: its output is there or nowhere."""
+    """Return a run record whose only replica is the named node, if it has the logs."""
 
     def replicas(attempt: int) -> tuple[str, ...]:
         return (name,) if held(run.id, attempt) else ()

@@ -1,7 +1,7 @@
-"""What the agreed state says about who may take part, in the form that the engine's thread uses.
+"""Cluster membership from the replicated state, copied for the Raft engine's thread.
 
-The state decides who is in; Raft's own membership follows it. The engine lives on another thread
-than the state, so it gets this copy whenever something in it changed.
+The state is authoritative, and Raft's own membership follows it. The engine runs on another thread,
+so it gets a new copy whenever the membership changes.
 """
 
 from collections.abc import Collection, Mapping
@@ -12,31 +12,31 @@ from croncord.domain.model import Node, RemovedNode
 
 
 class Roster(msgspec.Struct, frozen=True):
-    """Names to disks and addresses of the nodes, and the disks that are out for good."""
+    """The members' disks and addresses, and the permanently removed disks."""
 
     disks: Mapping[str, str]
-    """Of each node that was let in; empty for one that has not told its disk yet."""
+    """Disk ID by admitted node; empty if the node has not reported its disk yet."""
     addresses: Mapping[str, str]
-    """Where each was last known to listen for Raft; newer than what the log says."""
+    """Last known Raft address of each node; newer than the one in the Raft log."""
     removed: Mapping[str, str]
-    """Disks that were removed, and the names they had."""
+    """Former node name by removed disk."""
     level: int = 1
-    """The cluster's level: a release that does not know it has to keep out."""
+    """The cluster feature level. A release that does not support it must not participate."""
 
     def admits(self, name: str, disk: str) -> bool:
-        """Whether a node that asks to join was let in, with this disk."""
+        """Check whether a joining node was admitted with this disk."""
         return name in self.disks and self.disks[name] in ("", disk) and disk not in self.removed
 
     def leaving(self, members: Collection[str]) -> list[str]:
-        """Voters that the state has removed and Raft still counts."""
+        """Return the voters that the state has removed but Raft still counts."""
         gone = set(self.removed.values()) - self.disks.keys()
         return sorted(gone.intersection(members))
 
     def refused(self, members: Collection[str]) -> frozenset[str]:
-        """Disks that get no connection any more.
+        """Return the disks whose connections are rejected.
 
-        One that is being removed keeps it until Raft counts it no more, so that a leader can hand
-        over before it goes; but not when another disk has its name already.
+        A disk that is being removed stays connected until Raft no longer counts it, so that a
+        leader can hand over first. That does not apply if another disk already has its name.
         """
         return frozenset(
             disk for disk, name in self.removed.items() if name not in members or name in self.disks
@@ -49,7 +49,7 @@ NOBODY = Roster({}, {}, {})
 def roster_of(
     nodes: Mapping[str, Node], removed: Mapping[str, RemovedNode], level: int = 1
 ) -> Roster:
-    """Copy what concerns the engine out of the state's tables: workers take no part in it."""
+    """Build the roster from the state's tables. Workers are excluded."""
     members = [node for node in nodes.values() if node.role != "worker"]
     return Roster(
         {node.name: node.disk for node in members},
@@ -60,5 +60,5 @@ def roster_of(
 
 
 def disk_name(identity: int) -> str:
-    """Return the form in which a disk's number is agreed on; empty for none."""
+    """Format a disk ID as it is stored in the replicated state; empty for none."""
     return f"{identity:014x}" if identity else ""

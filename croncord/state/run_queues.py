@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The queued runs, grouped by what they wait for, so that the planner reads only the first of each.
+"""Queued runs grouped by what they wait for, so the scheduler reads only each group's head.
 
 Derived from the replicated state, and never read while a command is applied. A change only marks
 what it affects. `RunQueues.refresh` does the grouping, so only the leader pays for it.
@@ -52,7 +52,7 @@ class Grouping(NamedTuple):
 
 
 class LineKey(NamedTuple):
-    """Every field of a run that the planner's rules read, except for its times."""
+    """All fields of a run that the scheduling rules read, except its times."""
 
     job_id: str
     job_version: int
@@ -93,7 +93,7 @@ class Needs(NamedTuple):
 
 
 class Line:
-    """Due runs of one job that the planner treats alike."""
+    """Due runs of one job that the scheduler treats alike."""
 
     __slots__ = ("by_age", "key", "listed", "needs", "positions", "scope")
 
@@ -145,14 +145,14 @@ class RunQueues:
         self._newest_due: datetime | None = None
 
     def add(self, run: Run) -> None:
-        """Take note of an open run."""
+        """Index an active run."""
         if run.is_queued:
             self.runs[run.id] = run
             self.not_due.add((run.due_at, run.id))
         self._mark(run)
 
     def remove(self, run: Run) -> None:
-        """Forget an open run, as it was added."""
+        """Remove a run, which must be unchanged since it was added."""
         self._mark(run)
         if self.runs.pop(run.id, None) is None:
             return
@@ -166,7 +166,7 @@ class RunQueues:
             self._discard(line)
 
     def job_changed(self, job_id: str) -> None:
-        """Take note that a job's definition or rights have changed, or that it is gone."""
+        """Mark a job's lines for regrouping after it was changed or deleted."""
         for lines in self._lines.get(job_id, {}).values():
             self._changed.update(lines.values())
 

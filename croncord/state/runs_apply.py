@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about runs do to the state."""
+"""Command handlers for runs: scheduling, assignment, claims and results."""
 
 from datetime import datetime, timedelta
 from typing import TypeVar
@@ -55,7 +55,7 @@ _UNTOLD = {
     RunState.KILLED: Reason.REQUESTED,
     RunState.LOST: Reason.NODE_RESTARTED,
 }
-"""What a state means when the node that reports it gives no reason."""
+"""Default reason for each state when the node reports none."""
 _RETRIED_STATES = frozenset({RunState.FAILED, RunState.TIMED_OUT})
 _OF_ITSELF = frozenset({RunState.SUCCEEDED, *_RETRIED_STATES})
 
@@ -65,7 +65,7 @@ C = TypeVar("C", bound=LeaderCommand)
 
 
 def refuse_stale_term(state: ClusterState, command: LeaderCommand) -> Outcome | None:
-    """Refuse what a leader of an older term decided, and take note of a newer term."""
+    """Reject a command from an older Raft term, and record a newer term."""
     if command.term < state.term:
         return refuse(
             "stale_term",
@@ -77,7 +77,7 @@ def refuse_stale_term(state: ClusterState, command: LeaderCommand) -> Outcome | 
 
 
 def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
-    """Turn each decision into a row; the value holds the ids of jobs whose decisions counted."""
+    """Create a run record per decision; the value is the IDs of the accepted jobs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     rows: list[Run] = []
@@ -98,7 +98,7 @@ def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
         )
         firsts: dict[datetime, str] = {}
         for decision in sorted(
-            # What is open first, as `file_runs` does.
+            # Active runs first, as in `file_runs`.
             batch.decisions,
             key=lambda made: state.level >= 2 and made.state is not RunState.PENDING,
         ):
@@ -107,7 +107,7 @@ def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
                 continue
             row = _decided_row(state, job, decision, command)
             row = as_first_step(state, job, row, decision.environment)
-            if first != row.id and state.level >= 2:  # the same tick on another node
+            if first != row.id and state.level >= 2:  # same scheduled time, another node
                 row = msgspec.structs.replace(row, flow=first)
             if not row.is_open:
                 rows += end_run(state, row, command)
@@ -136,7 +136,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
     reason, detail, locks = decision.reason, decision.detail, job.spec.locks
     assigned = pending and decision.node is not None and is_accepted(state, decision.node, job)
     if assigned and (blocker := state.lock_blocker(decision.run_id, locks)):
-        # Another leader's decision came between: the run waits, whatever this one saw.
+        # The lock was taken after the leader decided, so the run must wait.
         assigned, reason, detail = False, Reason.LOCK_HELD, blocker
     if assigned and not state.has_room(decision.node or "", decision.run_id):
         assigned, reason = False, Reason.NO_CAPACITY
@@ -181,7 +181,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
 
 
 def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:
-    """Give pending runs a node; the value holds the ids that were assigned."""
+    """Assign queued runs to nodes; the value is the assigned IDs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     assigned = []
@@ -193,7 +193,7 @@ def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:
             continue
         if not is_accepted(state, assignment.node, state.job_version(run.job_id, run.job_version)):
             continue
-        # The leader may not have seen an assignment of its own that was agreed meanwhile.
+        # The leader may not have seen one of its own assignments that was committed meanwhile.
         has_room = state.has_room(assignment.node, run.id) and _has_turn(state, run)
         if not has_room or state.lock_blocker(run.id, run.locks):
             continue
@@ -217,7 +217,7 @@ def assign_runs(state: ClusterState, command: AssignRuns) -> Outcome:
 
 
 def _has_turn(state: ClusterState, run: Run) -> bool:
-    """Whether its job's overlap policy, or the limit of its backfill, lets the run be in hand."""
+    """Check whether the concurrency policy or the backfill's limit lets the run start."""
     if not run.backfill:
         job = state.job_version(run.job_id, run.job_version)
         return job is None or not blocking_run(state, job, run.id, run.target)
@@ -225,7 +225,7 @@ def _has_turn(state: ClusterState, run: Run) -> bool:
 
 
 def claim_runs(state: ClusterState, command: ClaimRuns) -> Outcome:
-    """Let the node start what is still assigned to it; the value holds the accepted ids."""
+    """Grant the claims that are still assigned to the node; the value is the accepted IDs."""
     accepted = []
     for claim in command.claims:
         run = state.open_runs.get(claim.run_id)
@@ -240,7 +240,7 @@ def claim_runs(state: ClusterState, command: ClaimRuns) -> Outcome:
 
 
 def finish_runs(state: ClusterState, command: FinishRuns) -> Outcome:
-    """Record results; the value holds the ids that changed. Repeated results change nothing."""
+    """Record results; the value is the changed IDs. Repeated results change nothing."""
     rows: list[Run] = []
     finished = []
     for result in command.results:
@@ -266,10 +266,10 @@ def finish_runs(state: ClusterState, command: FinishRuns) -> Outcome:
 
 
 def _was_lost_too_soon(run: Run, result: RunResult) -> bool:
-    """Whether this is the truth about an attempt taken for lost, and the next one has not begun.
+    """Check for a late result of a lost attempt whose successor has not started.
 
-    Then the next one is needless: the run ends as the attempt did, and may be tried again for that.
-    Not so when its node ended it because it was taken for lost.
+    The successor is then unnecessary: the run takes this result, and normal retry rules apply. This
+    excludes an attempt that its node killed because it was marked lost.
     """
     if run.state is not RunState.PENDING or not run.attempts or result.state not in _OF_ITSELF:
         return False
@@ -309,7 +309,7 @@ def _with_result(run: Run, result: RunResult, state_after: RunState, by: str) ->
 
 
 def conclude_runs(state: ClusterState, command: ConcludeRuns) -> Outcome:
-    """End runs by the leader's word; the value holds the ids that changed."""
+    """End runs as the leader decided; the value is the changed IDs."""
     if refusal := refuse_stale_term(state, command):
         return refusal
     rows: list[Run] = []
@@ -321,7 +321,7 @@ def conclude_runs(state: ClusterState, command: ConcludeRuns) -> Outcome:
         if conclusion.state not in _DECLARED_STATES:
             continue
         if conclusion.reason is Reason.EXPIRED and run.approval and not run.awaits_approval:
-            continue  # somebody approved it in the last moment
+            continue  # it was approved at the last moment
         state_after = move(run.state, _END_EVENTS[conclusion.state])
         if state_after is None:
             continue
@@ -346,7 +346,7 @@ def conclude_runs(state: ClusterState, command: ConcludeRuns) -> Outcome:
 
 
 def _end(state: ClusterState, run: Run, at: datetime, command: Command) -> list[Run]:
-    """Close the run, or open its next attempt when its job's policy grants one."""
+    """Finalize the run, or queue its next attempt if the job's policy allows one."""
     delay_seconds = _next_attempt_in(state, run)
     if delay_seconds is None:
         return end_run(state, run, command)
@@ -397,9 +397,9 @@ def _end(state: ClusterState, run: Run, at: datetime, command: Command) -> list[
 
 
 def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
-    """Seconds until the next attempt, None when this was the last.
+    """Return the seconds until the next attempt, or None if this was the last.
 
-    A row that was closed as lost stays closed: its late result only corrects it.
+    A run that was finalized as lost is not retried: its late result only corrects the record.
     """
     job = state.job_version(run.job_id, run.job_version)
     now = state.jobs.get(run.job_id)

@@ -1,8 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Everything in the state that is sealed with a key of the cluster secret, under one name each.
+"""All values in the state that are encrypted with the cluster secret, by unique name.
 
-A secret is known by its own name; channels, calendars, the mail password and the heartbeat by the names under which
-`croncord.domain.notifications.model` seals them, which have a colon and so cannot be a secret's.
+A secret uses its own name. Channels, calendars, worker keys, the SMTP password and the heartbeat
+use the names under which they are encrypted. Those contain a colon, so they cannot collide with a
+secret's.
 """
 
 from collections.abc import Iterator
@@ -23,7 +24,7 @@ from croncord.state.state import ClusterState, Outcome
 
 
 class SealedValue(NamedTuple):
-    """A value as it is agreed on."""
+    """An encrypted value as it is stored in the replicated state."""
 
     name: str
     sealed: bytes
@@ -31,7 +32,6 @@ class SealedValue(NamedTuple):
 
 
 def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
-    """Yield them all."""
     for secret in state.secrets.values():
         yield SealedValue(secret.name, secret.sealed, secret.key_id)
     for channel in state.channels.values():
@@ -50,7 +50,7 @@ def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
 
 
 def reseal(state: ClusterState, command: Reseal) -> Outcome:
-    """Replace those that are still as they were read; the value says how many."""
+    """Replace the ciphertexts that are unchanged since they were read; the value is the count."""
     held = {value.name: value.sealed for value in sealed_values(state)}
     wanted = [it for it in command.values if held.get(it.name) == it.old]
     for it in wanted:
@@ -59,7 +59,7 @@ def reseal(state: ClusterState, command: Reseal) -> Outcome:
 
 
 def put_sealed(state: ClusterState, value: SealedValue) -> None:
-    """Replace a value that is there by the same one under another key."""
+    """Replace an existing value with its re-encrypted form."""
     name = value.name
     fields: dict[str, bytes | str] = {"sealed": value.sealed, "key_id": value.key_id}
     if name.startswith(CHANNEL_SEAL):
@@ -67,7 +67,7 @@ def put_sealed(state: ClusterState, value: SealedValue) -> None:
         state.channels[channel.name] = msgspec.structs.replace(channel, **fields)
     elif name.startswith(CALENDAR_SEAL):
         calendar = state.calendars[name.removeprefix(CALENDAR_SEAL)]
-        assert calendar.source is not None  # its sealed value was found there
+        assert calendar.source is not None  # the ciphertext was found there
         source = msgspec.structs.replace(calendar.source, **fields)
         state.calendars[calendar.spec.name] = msgspec.structs.replace(calendar, source=source)
     elif name.startswith(WORKER_KEY_SEAL):

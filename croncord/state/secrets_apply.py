@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about secrets do to the state. Their values are sealed before they come here."""
+"""Command handlers for secrets. Values arrive already encrypted."""
 
 from croncord.domain.model import join_names
 from croncord.state.access_commands import DeleteSecret, PutSecret
@@ -9,7 +9,6 @@ SECRETS_MAX = 1000
 
 
 def put_secret(state: ClusterState, command: PutSecret) -> Outcome:
-    """Create or replace."""
     name = command.secret.name
     if name not in state.secrets and len(state.secrets) >= SECRETS_MAX:
         return refuse(
@@ -22,7 +21,7 @@ def put_secret(state: ClusterState, command: PutSecret) -> Outcome:
 
 
 def delete_secret(state: ClusterState, command: DeleteSecret) -> Outcome:
-    """Remove one that no job names; with `force` also one whose jobs will not start then."""
+    """Delete an unused secret. With `force`, also one in use, whose jobs then cannot start."""
     secret = state.secrets.get(command.name)
     if secret is None:
         return refuse("not_found", f"no secret is named {command.name!r}")

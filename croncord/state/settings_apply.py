@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about settings do to the state."""
+"""Command handlers for cluster settings."""
 
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
@@ -9,7 +9,7 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 
 def set_label_limits(state: ClusterState, command: SetLabelLimits) -> Outcome:
-    """Replace all limits."""
+    """Replace all label limits."""
     if any(limit < 0 for limit in command.limits.values()):
         return refuse("invalid", "must be 0 or more", "limits")
     state.label_limits.clear()
@@ -19,7 +19,7 @@ def set_label_limits(state: ClusterState, command: SetLabelLimits) -> Outcome:
 
 
 def pause_cluster(state: ClusterState, command: PauseCluster) -> Outcome:
-    """Stop or resume launching. Pausing skips what was decided but not claimed yet."""
+    """Pause or resume the cluster. Pausing skips runs that are scheduled but not yet claimed."""
     state.paused = command.paused
     if not command.paused:
         return Outcome(False)
@@ -28,7 +28,7 @@ def pause_cluster(state: ClusterState, command: PauseCluster) -> Outcome:
 
 
 def init_cluster(state: ClusterState, command: InitCluster) -> Outcome:
-    """Take the first cluster id and session key proposed."""
+    """Set the cluster ID and session key, unless they are already set."""
     if not state.cluster_id:
         state.cluster_id = command.cluster_id
         state.session_key = command.session_key

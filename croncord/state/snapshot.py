@@ -1,7 +1,8 @@
-"""The whole agreed state as versioned bytes.
+"""Serialization of the whole replicated state.
 
-One version byte, then msgpack. Tables are written in their own order, which is the same on every
-node and tells which entry is the oldest. Restoring replaces everything; nothing is merged.
+The format is one version byte, then msgpack. Tables are written in insertion order, which is the
+same on every node and identifies the oldest entry. Restoring replaces everything; nothing is
+merged.
 """
 
 from collections.abc import Mapping
@@ -85,20 +86,15 @@ def copy_state(state: ClusterState) -> StateCopy:
 
 
 def encode_copy(copy: StateCopy) -> bytes:
-    """Return the snapshot's bytes."""
     return _VERSION + _encoder.encode(copy)
 
 
 def encode_state(state: ClusterState) -> bytes:
-    """Copy and encode in one go."""
     return encode_copy(copy_state(state))
 
 
 def decode_state(data: bytes) -> ClusterState:
-    """Build a new state from a snapshot.
-
-    Raises ValueError (or msgspec's subclass of it) when the bytes are not a snapshot.
-    """
+    """Build a state from a snapshot. Raises ValueError if the bytes are not a snapshot."""
     if data[:1] != _VERSION:
         raise ValueError(
             f"snapshot version {data[:1].hex() or 'missing'} is not supported; upgrade this node"

@@ -15,7 +15,7 @@ from croncord.state.command import Command
 from croncord.state.state import ClusterState
 
 LATER_MAX = 100
-"""Runs of one job that may wait for a time that somebody asked for."""
+"""Maximum delayed manual runs per job."""
 APPROVALS_MAX = 100
 """Requests of one user, token or webhook that may wait for approval of one job."""
 
@@ -23,7 +23,7 @@ APPROVALS_MAX = 100
 def new_run(
     job: Job, command: Command, *, run_id: str, nominal_time: datetime, trigger: Trigger
 ) -> Run:
-    """Return a pending row without a node."""
+    """Return a queued run without a node."""
     return Run(
         id=run_id,
         job_id=job.id,
@@ -42,14 +42,14 @@ def new_run(
 
 
 def as_later(run: Run, at: datetime, environment: dict[str, str]) -> Run:
-    """Return a run as one that waits for its time; only the values that were asked for are sure by then."""
+    """Return the run delayed until `at`, keeping only the explicitly requested values."""
     return msgspec.structs.replace(
         run, nominal_time=at, due_at=at, is_later=True, environment=environment
     )
 
 
 def has_many_later(state: ClusterState, job: Job) -> bool:
-    """Whether no more runs of a job may wait for their time."""
+    """Check whether the job has reached its limit of delayed runs."""
     return len(state.later_runs(job.id)) >= LATER_MAX
 
 
@@ -59,7 +59,7 @@ def is_queue_full(state: ClusterState, job: Job) -> bool:
 
 
 def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool:
-    """Whether the run needs approval, and its requester already has too many that wait for it.
+    """Check whether the run needs approval and its requester has reached `APPROVALS_MAX`.
 
     The runs of an every-node job count once. A backfill has its own limit.
     """
@@ -70,9 +70,10 @@ def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool
 
 
 def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
-    """Return the run records for a new run, active or skipped, after pauses, queue limit and approval.
+    """Apply pauses, the queue limit and approval to a new run, and return its records.
 
-    The planner applies the other gates of `croncord.domain.runs.gates` when the run is due to start.
+    The records are active or skipped. The scheduler applies the other gates of
+    `croncord.domain.runs.gates` when the run is due to start.
     """
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
@@ -85,10 +86,11 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
 
 
 def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
-    """Return the rows of a run: itself, or one per matching node for an every-node job.
+    """Return the run itself, or one run per matching node for an every-node job.
 
-    The first keeps the run's id, the others' ids follow from it; they are one flow. Those of nodes that are down are
-    missed at once, as they are for a tick. Ephemeral workers that are down or drained get none.
+    The first keeps the run's ID and the other IDs derive from it; together they are one workflow
+    run. Runs for nodes that are down are missed immediately, as for a scheduled run. Ephemeral
+    workers that are down or drained get none.
     """
     if not job.spec.target.every_node or run.target:
         return [run]
@@ -117,7 +119,6 @@ def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
 
 
 def missed(run: Run, reason: Reason) -> Run:
-    """Return the row as one that cannot be launched."""
     return msgspec.structs.replace(
         run,
         state=RunState.MISSED,
@@ -128,5 +129,4 @@ def missed(run: Run, reason: Reason) -> Run:
 
 
 def skipped(run: Run, reason: Reason) -> Run:
-    """Return the row as one that a rule keeps from being launched."""
     return msgspec.structs.replace(missed(run, reason), state=RunState.SKIPPED)

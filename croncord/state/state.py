@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the cluster has agreed, as tables.
+"""The replicated state: tables and their indexes.
 
-House rules: only `croncord.state.apply` changes it. This file keeps the tables and their indexes
-together and knows no command; what commands mean is in `jobs_apply`, `runs_apply`, `nodes_apply`.
+Only `croncord.state.apply` may change it. This module knows no commands; their handlers are in the
+`*_apply` modules.
 """
 
 import hashlib
@@ -34,7 +34,7 @@ T = TypeVar("T", str, tuple[datetime, str])
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """Why a command changed nothing."""
+    """The reason that a command was rejected."""
 
     code: str
     """not_found, conflict, version, stale_term, behind, invalid, forbidden, malformed."""
@@ -43,7 +43,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """What applying a command gave: a value or a refusal, and the ledger rows it made final."""
+    """A command's result: a value or a rejection, and the run records that it finalized."""
 
     value: Any = None
     refusal: Refusal | None = None
@@ -54,12 +54,12 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:
-    """Refuse a command. Below feature level 4, `apply` returns the wording `before`, if given."""
+    """Reject a command. Below feature level 4, `apply` uses the message `before`, if given."""
     return Outcome(refusal=Refusal(code, message, field), old_message=before)
 
 
 class ClusterState(OpenRuns):
-    """The agreed tables. Changed only by `apply`; everybody else reads."""
+    """The replicated tables. Only `apply` changes them."""
 
     def __init__(self, store: Store = in_memory) -> None:  # noqa: PLR0915 - one line for each table and index
         super().__init__()
@@ -67,30 +67,30 @@ class ClusterState(OpenRuns):
         self.session_key = b""
         self.paused = False
         self.level = 1
-        """Which fields, commands and rules count; see `croncord.domain.feature_level`."""
+        """The cluster feature level; see `croncord.domain.feature_level`."""
         self.term = 0
-        """Newest term a leader's decision was accepted from."""
+        """The newest Raft term from which a leader command was accepted."""
         self.fence = 0
-        """Grows with every launch decision."""
+        """Fencing token, incremented with every assignment."""
         self.audit_head: ChainHead | None = None
-        """Moved by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
+        """Advanced by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
         self.jobs: Table[Job] = Table()
         self.versions = JobVersions(store)
         self.open_runs: Table[Run] = Table()
         self.lost: Table[Run] = Table()
-        """Rows that the truth may still replace, oldest first."""
+        """Lost runs that a late result may still correct, oldest first."""
         self.unclosed: Table[Run] = Table()
-        """Final rows with an earlier attempt that was lost and whose output is not agreed yet."""
+        """Finished runs with an earlier lost attempt whose logs are not finalized yet."""
         self.nodes: Table[Node] = Table()
         self.removed: Table[RemovedNode] = Table()
-        """Disks that were members once, oldest first."""
+        """Removed nodes by disk ID, oldest first."""
         self.join_tokens: Table[JoinToken] = Table()
         self.workers: Table[WorkerIdentity] = Table()
         self.worker_policies: Table[WorkerPolicy] = Table()
         """At most one entry; see `croncord.state.workers_apply.worker_policy`."""
         self.tokens: Table[Token] = Table()
         self.addresses: Table[tuple[JobAddress, ...]] = Table()
-        """Secret addresses that start a job, by its id."""
+        """Webhooks and ping URLs by job ID."""
         self.users: Table[User] = Table()
         self.links: Table[Link] = Table()
         self.ended_sessions: Table[datetime] = Table()
@@ -100,26 +100,26 @@ class ClusterState(OpenRuns):
         self.request_digests: Table[str] = Table()
         """For those of these keys that have one, the digest of the request that used the key."""
         self.flows: Table[Flow] = Table()
-        """Those with a job that waits for several, by the run that began them, oldest first."""
+        """Workflow runs that have a join, by the ID of their first run, oldest first."""
         self.calendars: Table[Calendar] = Table()
         self.secrets: Table[Secret] = Table()
         self.views: Table[tuple[SavedView, ...]] = Table()
-        """Saved views of lists, by whose they are."""
+        """Saved list views by owner."""
         self.label_limits: Table[int] = Table()
-        """Labels as `key=value` to how many runs all nodes with them may have at once."""
+        """Concurrency limit by `key=value` label, across all nodes with that label."""
         self.deleted: Table[tuple[str, ...]] = Table()
-        """Names of deleted jobs to the ids of the last that had it, so that their rows are found."""
+        """The most recent IDs of deleted jobs by name, used to find their run history."""
         self._names: SortedDict[str, str] = SortedDict()
         self._after: dict[str, set[str]] = {}
-        """Names of jobs to the ids of those that run after them."""
+        """IDs of the downstream jobs by job name."""
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
         self.tagged = TagIndex()
 
     def digest(self) -> str:
-        """Hash of everything agreed: equal on nodes that applied the same commands.
+        """Return a hash of the state that is equal on nodes that applied the same commands.
 
-        What is empty is not in it, so a release without one of the tables has the same.
+        Empty tables are omitted, so a release that lacks one of them gets the same hash.
         """
         scalars = (
             self.cluster_id,
@@ -134,43 +134,41 @@ class ClusterState(OpenRuns):
         return hashlib.blake2b(agreed, digest_size=16).hexdigest()
 
     def tables(self) -> dict[str, BaseTable[Any]]:
-        """All tables by name."""
+        """Return all tables by name."""
         return {name: table for name, table in vars(self).items() if isinstance(table, BaseTable)}
 
     def rows(self) -> int:
-        """How many entries all tables have together."""
+        """Return the total number of entries in all tables."""
         return sum(map(len, self.tables().values()))
 
     # Reading
 
     def job_named(self, name: str) -> Job | None:
-        """Return the job of that name."""
         job_id = self._names.get(name)
         return None if job_id is None else self.jobs[job_id]
 
     def user_with(self, account: Account) -> User | None:
-        """Return whoever signs in with that account at an identity provider."""
+        """Return the user who is linked to an identity provider account."""
         return next((user for user in self.users.values() if user.account == account), None)
 
     def calendars_of(self, job: Job) -> list[Calendar]:
-        """Return the calendars that a job names."""
         found = (self.calendars.get(name) for name in job.spec.calendars)
         return [calendar for calendar in found if calendar is not None]
 
     def jobs_after(self, name: str, *, with_suspended: bool = False) -> list[Job]:
-        """Return the jobs that run after the one of that name, in the order of their ids."""
+        """Return the jobs that depend on the named job, sorted by ID."""
         jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))
         return [job for job in jobs if with_suspended or name not in job.rights.suspended]
 
     def job_version(self, job_id: str, version: int) -> Job | None:
-        """Return a definition as it was, while it is kept."""
+        """Return a version of a job, if it is still retained."""
         return self.versions.find(job_id, version, is_active=job_id in self.jobs_with_runs())
 
     def has_room(self, name: str, run_id: str) -> bool:
-        """Whether a node may have the run besides those that it, and its labels, have in hand."""
+        """Check whether the node's capacity and label limits allow this run."""
         node = self.nodes.get(name)
         if node is None:
-            return True  # whoever gave it there did not know yet; it is taken away again
+            return True  # the node is unknown, so the run will be reassigned
         if node.max_runs and self.load_of(name, without=run_id) >= node.max_runs:
             return False
         labels = {f"{key}={value}" for key, value in node.labels.items()}
@@ -186,20 +184,20 @@ class ClusterState(OpenRuns):
         return sum(self.load_of(name, without=without) for name in names)
 
     def run(self, run_id: str) -> Run | None:
-        """Return a run that is open, lost, or among the last of its job."""
+        """Return a run that is active, lost or recently finished."""
         found = self.open_runs.get(run_id) or self.lost.get(run_id)
         rows = () if found else self.recent.get(self._filed.get(run_id, ""), ())
         return found or next((row for row in rows if row.id == run_id), None)
 
     def has_row(self, job_id: str, run_id: str) -> bool:
-        """Whether the job's run is open, lost, or among its last ones."""
+        """Check whether the job's run is active, lost or recently finished."""
         if run_id in self.open_runs or run_id in self.lost:
             return True
         rows = self.recent.get(job_id, ()) if run_id in self._filed else ()
         return any(row.id == run_id for row in rows)
 
     def unclosed_outputs(self) -> Iterator[tuple[Run, int, tuple[str, ...]]]:
-        """Yield the attempts that were lost without an agreed output: row, number, who keeps it."""
+        """Yield the run, attempt number and replicas of each lost attempt with unfinalized logs."""
         rows = {**self.unclosed, **self.lost}
         rows |= self._open.lacking_log.get("", {})
         for run in rows.values():
@@ -212,33 +210,33 @@ class ClusterState(OpenRuns):
                 yield run, run.attempt, run.replicas
 
     def jobs_by_name(self, after: str | None = None, *, descending: bool = False) -> Iterator[Job]:
-        """Yield the jobs whose names come after the given one, in the order of names."""
+        """Yield the jobs in name order, starting after the given name."""
         names = _onward(self._names, after, descending=descending)
         return (self.jobs[self._names[name]] for name in names)
 
     def jobs_by_tick(
         self, after: tuple[datetime, str] | None = None, *, descending: bool = False
     ) -> Iterator[Job]:
-        """Yield the jobs that have a next tick, in the order of it and of their ids."""
+        """Yield the jobs that have a next scheduled time, ordered by that time and ID."""
         ticks = _onward(self._due, after, descending=descending)
         return (self.jobs[job_id] for _, job_id in ticks)
 
     def jobs_by_last_run(
         self, after: tuple[datetime, str] | None = None, *, descending: bool = False
     ) -> Iterator[Job]:
-        """Yield the jobs that have a final row, in the order of the newest one's time and of their ids."""
+        """Yield the jobs that have a finished run, ordered by the newest one's time and job ID."""
         ended = _onward(self._ended, after, descending=descending)
         return (self.jobs[job_id] for _, job_id in ended)
 
     def next_due(self) -> datetime | None:
-        """Nominal time of the earliest undecided tick."""
+        """Return the earliest undecided scheduled time."""
         return self._due[0][0] if self._due else None
 
     def due_jobs(self, until: datetime, limit: int) -> tuple[list[Job], datetime | None]:
-        """Jobs whose next tick is not after `until`, earliest first, at most `limit`.
+        """Return up to `limit` jobs that are due by `until`, earliest first.
 
-        The second value is the earliest tick that was left out: later than `until`, or over the
-        limit.
+        The second value is the earliest scheduled time that was left out, because it is after
+        `until` or over the limit.
         """
         jobs: list[Job] = []
         for due, job_id in self._due:
@@ -250,7 +248,7 @@ class ClusterState(OpenRuns):
     # Changing: used by the handlers only
 
     def put_job(self, job: Job) -> None:
-        """Store a job under its id, keeping names and due times in step."""
+        """Store a job and update the indexes."""
         old = self.jobs.get(job.id)
         if old is not None:
             if old.name != job.name:
@@ -270,7 +268,7 @@ class ClusterState(OpenRuns):
                 self._due.add((job.next_due, job.id))
 
     def remove_job(self, job: Job) -> None:
-        """Forget a job and its recent rows; versions that open runs pin stay."""
+        """Remove a job and its recent runs. Versions that active runs use are kept."""
         ids = (*self.deleted.pop(job.name, ()), job.id)
         self.deleted[job.name] = ids[-DELETED_OF_NAME:]
         while len(self.deleted) > DELETED_KEPT:
@@ -286,20 +284,20 @@ class ClusterState(OpenRuns):
         self.prune_versions(job.id)
 
     def put_run(self, run: Run) -> None:
-        """Store an open run."""
+        """Store an active run."""
         self._unindex(self.open_runs.get(run.id))
         self.open_runs[run.id] = run
         self._index(run)
 
     def reopen_run(self, run: Run) -> None:
-        """Take a row that was final, or that waited, among the open ones as it is now."""
+        """Store a lost or queued run as active again."""
         self.lost.pop(run.id, None)
         self.unclosed.pop(run.id, None)
         self._remove_recent(run)
         self.put_run(run)
 
     def close_run(self, run: Run) -> None:
-        """File a final row: out of the open ones, into the recent ones of its job."""
+        """Move a finished run from the active runs to its job's recent runs."""
         was_open = self.open_runs.pop(run.id, None)
         self._unindex(was_open)
         self.lost.pop(run.id, None)
@@ -318,11 +316,10 @@ class ClusterState(OpenRuns):
             self.prune_versions(run.job_id)
 
     def put_version(self, job: Job) -> None:
-        """Keep this definition as a version."""
         self._retain_versions(job.id, (*self.versions.get(job.id, ()), job))
 
     def prune_versions(self, job_id: str) -> None:
-        """Drop versions that are neither recent nor needed by an open run."""
+        """Drop versions that are neither recent nor used by an active run."""
         if job_id not in self.jobs_with_runs():
             self.versions.release(job_id)
         if job_id not in self.jobs or self.versions.needs_pruning(job_id):
@@ -337,7 +334,7 @@ class ClusterState(OpenRuns):
             self.versions[job_id] = needed
 
     def remember_key(self, key: str, run_id: str, request_digest: str = "") -> None:
-        """Remember what an idempotency key led to; the oldest keys are forgotten."""
+        """Store the run ID for an idempotency key, evicting the oldest keys."""
         self.keys[key] = run_id
         if request_digest:
             self.request_digests[key] = request_digest

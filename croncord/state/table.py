@@ -1,10 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A dictionary that knows a digest of its contents at every moment.
+"""A dictionary with an incrementally maintained digest of its contents.
 
-The digest is the sum, modulo 2**128, of one BLAKE2b hash per entry (an incremental multiset hash in
-the manner of Bellare and Micciancio's AdHash), so a change costs one or two hashes whatever the size.
-Two tables with equal contents have equal digests in whatever order they were filled, also when one
-was filled by a release whose values have fewer fields: what is as usual is in no hash.
+The digest is the sum, modulo 2**128, of one BLAKE2b hash per entry (an incremental multiset hash
+like Bellare and Micciancio's AdHash), so a change costs one or two hashes at any table size. Equal
+contents give equal digests regardless of insertion order. That holds even for a release whose
+values have fewer fields, because default values are not hashed.
 """
 
 import hashlib
@@ -89,7 +89,6 @@ class Table(BaseTable[V]):
         return self._entries.values()
 
     def items(self) -> ItemsView[str, V]:
-        """Return the dictionary's own view."""
         return self._entries.items()
 
     def copy_entries(self) -> dict[str, V]:

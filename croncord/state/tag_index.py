@@ -49,7 +49,6 @@ class TagIndex:
         self._retag(job.id, () if old is None else old.spec.tags, job.spec.tags)
 
     def remove(self, job: Job) -> None:
-        """Remove a deleted job."""
         self._positions.pop(job.id, None)
         self._retag(job.id, job.spec.tags, ())
 

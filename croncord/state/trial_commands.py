@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The command that runs a definition once that is not saved."""
+"""The command for test runs of unsaved job definitions."""
 
 from typing import Annotated, ClassVar
 
@@ -9,7 +9,7 @@ from croncord.state.command import Command
 
 
 class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
-    """Ask for a trial run. The id of its job is a new one: no job ever has it."""
+    """Request a test run. `job_id` is a new ID that no saved job ever has."""
 
     needs_level: ClassVar[int] = 2
 

@@ -1,8 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the command about trials does to the state: a definition that is not saved runs once.
+"""Command handler for test runs, which run an unsaved definition once.
 
-Its definition is kept as a version, without a job, for as long as the run is open. So it is placed,
-claimed and started as any other, and nothing follows from its end: that takes a job.
+The definition is stored as a version without a job while the run is active. The run is therefore
+placed, claimed and started like any other, but its result has no consequences, since those require
+a job.
 """
 
 import msgspec
@@ -16,7 +17,6 @@ from croncord.state.trial_commands import TryJob
 
 
 def try_job(state: ClusterState, command: TryJob) -> Outcome:
-    """Create a pending run of the definition."""
     job_id = command.job_id
     if job_id in state.jobs or job_id in state.versions or state.run(command.run_id) is not None:
         return refuse("conflict", "a job or a run has that id")

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Which earlier runs a workflow step needs: those that it follows, and the one that caused it."""
+"""Finds a workflow step's upstream runs and the run that caused it."""
 
 from collections.abc import Callable
 

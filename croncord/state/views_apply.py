@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What the commands about saved views do to the state."""
+"""Command handlers for saved views."""
 
 from croncord.state.commands import DeleteView, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -9,7 +9,7 @@ OWNERS_MAX = 10_000
 
 
 def put_view(state: ClusterState, command: PutView) -> Outcome:
-    """Save a view for who asks, in place of the one of that name."""
+    """Save a view for the caller, replacing one with the same name."""
     new = command.view
     mine = state.views.get(command.by, ())
     kept = tuple(v for v in mine if (v.listing, v.name) != (new.listing, new.name))
@@ -26,7 +26,6 @@ def put_view(state: ClusterState, command: PutView) -> Outcome:
 
 
 def delete_view(state: ClusterState, command: DeleteView) -> Outcome:
-    """Forget a view of who asks."""
     mine = state.views.get(command.by, ())
     kept = tuple(v for v in mine if (v.listing, v.name) != (command.listing, command.name))
     if len(kept) == len(mine):

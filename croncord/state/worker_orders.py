@@ -1,7 +1,7 @@
-"""The part of the agreed state that a worker gets to know, taken out of a member's and put together again.
+"""The subset of the replicated state that a member sends to a worker.
 
-The worker's agent reads a `ClusterState` as that of a member does; in it are the worker, its runs, and
-what these need.
+The worker rebuilds it into a `ClusterState`, which its agent reads like a member's. It contains
+only the worker, its runs and what those need.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,33 +18,33 @@ from croncord.state.upstream_runs import cause_chain, upstream_ids
 
 
 def is_worker(node: Node) -> bool:
-    """Whether a node only runs jobs: it has no copy of the state, no outputs and no address."""
+    """Check whether a node is a worker, which has no state copy, logs or address."""
     return node.role == "worker"
 
 
 def was_given_to_worker(run: Run, node: Node) -> bool:
-    """Whether a member was given a run when it was a worker: no copy of its output would be here."""
+    """Check whether a member got this run while it was a worker, so has no copy of the logs."""
     return not is_worker(node) and bool(run.replicas) and node.name not in run.replicas
 
 
 def members_of(state: ClusterState) -> tuple[str, ...]:
-    """Return the names of the nodes that keep state and outputs."""
+    """Return the names of the members, which store the state and logs."""
     return tuple(node.name for node in state.nodes.values() if not is_worker(node))
 
 
 def addresses_of(state: ClusterState) -> dict[str, str]:
-    """Return where a worker finds them."""
+    """Return the members' HTTP addresses by name, for workers to connect to."""
     nodes = (state.nodes[name] for name in members_of(state))
     return {node.name: node.http for node in nodes if not node.joining}
 
 
 class OrderBook:
-    """What one connected worker was told, and what is new for it."""
+    """Tracks what was sent to one connected worker and computes its updates."""
 
     def __init__(
         self, name: str, in_hand: Iterable[LogKey], row: Callable[[str], Run | None]
     ) -> None:
-        """`in_hand` are attempts that the worker takes care of; `row` finds one of the ledger."""
+        """`in_hand` are the worker's active attempts. `row` looks up a run in the run history."""
         self._name = name
         self._in_hand = set(in_hand)
         self._row = row
@@ -54,12 +54,12 @@ class OrderBook:
         self._absent: set[str] = set()
         """Upstream runs whose records this member did not have for the last orders."""
         self.holds_back = False
-        """Whether a run of the worker waits for others, so that it is not to see it yet."""
+        """Whether one of the worker's runs is withheld because it waits for other runs."""
 
     def news(self, state: ClusterState, members: dict[str, str]) -> Orders | None:
-        """Return orders if they differ from those before. The worker must be in the state.
+        """Return new orders, or None if nothing changed. The worker must be in the state.
 
-        `members` is what `addresses_of` gives.
+        `members` is the result of `addresses_of`.
         """
         given = state.runs_of_node(self._name)
         mine = {run.id: run for run in given if _may_be_taken(state, run)}
@@ -112,21 +112,21 @@ class OrderBook:
 
 
 def _may_be_taken(state: ClusterState, run: Run) -> bool:
-    """Whether the worker may see a run: not one that waits for others, which it cannot see."""
+    """Check that a run need not be withheld: the worker cannot see the runs that block it."""
     if run.state is not RunState.PENDING:
         return True
     return not (running_beside(state, run) or state.lock_blocker(run.id, run.locks))
 
 
 def _definitions(state: ClusterState, runs: Iterable[Run]) -> list[Job]:
-    """Return what the runs need of their jobs; the present definition where theirs is not kept."""
+    """Return the job versions of the runs, or the current one if theirs is not retained."""
     wanted = sorted({(run.job_id, run.job_version) for run in runs})
     found = (state.job_version(*job) or state.jobs.get(job[0]) for job in wanted)
     return [job for job in found if job is not None]
 
 
 def state_of(orders: Orders, before: ClusterState) -> ClusterState:
-    """Return the state that a worker knows by its orders; `before` has the definitions it had."""
+    """Build a worker's state from its orders. `before` supplies the definitions sent earlier."""
     state = ClusterState()
     state.cluster_id, state.level = orders.cluster_id, orders.level
     state.nodes[orders.node.name] = orders.node

@@ -30,7 +30,6 @@ _POLICY: Final = "cluster"
 
 
 def worker_policy(state: ClusterState) -> WorkerPolicy:
-    """Return the cluster's policy for worker credentials."""
     return state.worker_policies.get(_POLICY) or WorkerPolicy()
 
 
@@ -141,7 +140,6 @@ def accept_labels(state: ClusterState, command: AcceptLabels) -> Outcome:
 
 
 def reserve_node(state: ClusterState, command: ReserveNode) -> Outcome:
-    """Set the tags that a node is reserved for."""
     node = state.nodes.get(command.name)
     if node is None:
         return _unknown(command.name)
@@ -160,9 +158,10 @@ def is_held_by_other(node: Node, instance: str, now: datetime) -> bool:
 
 
 def take_identity(state: ClusterState, command: TakeIdentity) -> Outcome:
-    """Hand a node's identity to a process. Attempts that are claimed stay with the previous one.
+    """Transfer a node's identity to a process. Claimed attempts stay with the previous one.
 
-    A member always gets its identity: after a restart of the whole cluster, nobody has marked it down.
+    A member always gets its identity, because after a full cluster restart no leader has marked it
+    down.
     """
     node = state.nodes.get(command.name)
     if node is None:

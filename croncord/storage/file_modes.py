@@ -8,9 +8,9 @@ from croncord.errors import ConfigError
 
 
 def is_shared_by_group(status: os.stat_result) -> bool:
-    """Whether another user owns the file and has given it to one of this process's groups.
+    """Whether the file belongs to another user and to one of this process's groups.
 
-    Kubernetes and Compose mount files this way, and a node that is not root cannot change their mode.
+    Kubernetes and Compose mount files this way, and a non-root node cannot change their mode.
     """
     return status.st_uid != os.geteuid() and status.st_gid in (os.getegid(), *os.getgroups())
 
@@ -27,7 +27,7 @@ def check_private(path: Path, setting: str) -> None:
 
 
 def chown_hint(path: Path) -> str:
-    """Return the command that fixes a file that is unreadable because of its owner; else nothing."""
+    """Return a `chown` hint if the file is unreadable because of its owner; otherwise empty."""
     if os.name != "posix":
         return ""
     try:

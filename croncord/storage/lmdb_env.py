@@ -1,11 +1,11 @@
-"""LMDB environments: how they are opened, and what their errors mean. The one place that imports lmdb.
+"""LMDB environments and error classification. No other module imports `lmdb`.
 
-Engine 0.9, every commit synced. The map is far larger than the disk: it costs only address space, and
-growing it later would invalidate open readers.
+It uses engine 0.9 and syncs every commit. The map is much larger than the disk, because it costs
+only address space and growing it later would invalidate open readers.
 
-When a write fails on its way to the page that names the newest state, LMDB puts the old state back and
-then refuses everything until the file is opened anew (`MDB_PANIC`). The file is sound, so it is opened
-anew here, as soon as nobody uses it.
+If writing the meta page fails, LMDB restores the old state and rejects all operations until the
+file is reopened (`MDB_PANIC`). The file is intact, so this module reopens it as soon as no
+transaction uses it.
 """
 
 import errno
@@ -25,7 +25,7 @@ MapFull = lmdb.MapFullError
 LOCK_FILE: Final = "lock.mdb"
 
 _FALLBACK_MAP_BYTES: Final = (1 << 36, 1 << 33, 1 << 31, 1 << 30)
-"""Tried in turn where address space is short: small machines and `ulimit -v`."""
+"""Tried in order if address space is limited (small hosts, `ulimit -v`)."""
 _READER_BYTES: Final = 64
 _BUSY_SECONDS: Final = 10.0
 _BROKEN: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
@@ -35,7 +35,7 @@ _NO_RESOURCE: Final = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, e
 
 
 class Environment:
-    """A directory with an LMDB file and some tables in it. Any thread may begin a transaction."""
+    """An LMDB environment with named tables. Any thread may begin a transaction."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Environment:
         readahead: bool = True,
         read_only: bool = False,
     ) -> None:
-        """Open it. Raises LmdbError, or OSError when the disk has no room for its lock file."""
+        """Open the environment. Raises LmdbError, or OSError if the lock file does not fit."""
         self._path, self._names = path, tables
         self._map_bytes, self._readers_max = map_bytes, readers_max
         self._readahead, self._read_only = readahead, read_only
@@ -55,9 +55,9 @@ class Environment:
         self._users = 0
         self._is_closed = False
         self._environment: Any = None
-        """None while LMDB has given it up and nobody has needed it since."""
+        """None after a panic, until the next transaction reopens it."""
         self.tables: dict[str, Any] = {}
-        """What transactions call the tables; to be looked up within one."""
+        """Table handles. Look them up inside a transaction, because reopening replaces them."""
         self._open()
 
     def _open(self) -> None:
@@ -70,7 +70,7 @@ class Environment:
                 for name in self._names
             }
         except BaseException:
-            # Left open, it could not be opened again by this process.
+            # If it stayed open, this process could not open it again.
             environment.close()
             raise
         self._environment = environment
@@ -100,13 +100,13 @@ class Environment:
 
     @property
     def map_bytes(self) -> int:
-        """The most it can hold; less than asked for where address space is short."""
+        """The capacity, which is smaller than requested if address space is limited."""
         size: int = self._environment.info()["map_size"]
         return size
 
     @contextmanager
     def begin(self, *, write: bool = False) -> Iterator[Any]:
-        """Lend a transaction: committed and synced at the end, undone by an exception.
+        """Yield a transaction that commits and syncs on exit, or aborts on an exception.
 
         Raises LmdbError.
         """
@@ -139,7 +139,7 @@ class Environment:
             self._changed.notify_all()
 
     def _give_up(self, environment: Any) -> None:
-        """Close what LMDB refuses to use any more, once nobody does. Raises LmdbError."""
+        """Close a panicked environment once it has no transactions. Raises LmdbError."""
         with self._changed:
             self._changed.wait_for(
                 lambda: not self._users or self._environment is not environment, _BUSY_SECONDS
@@ -152,13 +152,13 @@ class Environment:
             environment.close()
 
     def free_dead_readers(self) -> None:
-        """Give back the reader slots of processes that were killed."""
+        """Release the reader slots of killed processes."""
         with self._changed:
             if self._environment is not None and not self._is_closed:
                 self._environment.reader_check()
 
     def close(self) -> None:
-        """Close it. Nothing may be reading."""
+        """Close the environment. No reader may be active."""
         with self._changed:
             self._is_closed = True
             if self._environment is not None:
@@ -166,10 +166,10 @@ class Environment:
 
 
 def _fill_lock_file(path: Path, size: int) -> None:
-    """Have the disk give the lock file all its room before LMDB uses it.
+    """Preallocate the lock file.
 
-    LMDB makes it sparse and writes it through memory: where the disk has no block left for such a
-    page, the program dies of it.
+    LMDB creates it as a sparse file and writes to it through a memory map, which would crash the
+    process on a full disk.
     """
     if path.exists() and path.stat().st_blocks * 512 >= size:
         return
@@ -183,20 +183,20 @@ def _fill_lock_file(path: Path, size: int) -> None:
 
 
 def is_damage(error: BaseException) -> bool:
-    """Whether it says that what the file holds is broken, rather than that something failed."""
+    """Whether the error indicates corrupt data rather than a failed operation."""
     if isinstance(error, SystemError):
-        # py-lmdb's cursor lets errors out so: "returned a result with an exception set".
+        # py-lmdb's cursor wraps errors: "returned a result with an exception set".
         return error.__cause__ is None or is_damage(error.__cause__)
     return isinstance(error, _BROKEN)
 
 
 def is_full(error: BaseException) -> bool:
-    """Whether the disk has no room left, or not for this user."""
+    """Whether the disk is full or the user's quota is exhausted."""
     return _code(error) in _NO_ROOM
 
 
 def is_shortage(error: BaseException) -> bool:
-    """Whether the process lacks a resource or a permission, which says nothing about the file."""
+    """Whether the process lacks a resource or permission, so the file may be intact."""
     if isinstance(error, (MemoryError, lmdb.ReadersFullError)):
         return True
     return _code(error) in _NO_ROOM | _NO_ACCESS | _NO_RESOURCE
@@ -207,7 +207,7 @@ def _code(error: BaseException) -> int | None:
 
 
 def next_step(error: Exception, path: Path) -> str:
-    """Return what a person can do about an error that is no damage."""
+    """Return the hint for an error that is not corruption."""
     if isinstance(error, (lmdb.MemoryError, lmdb.MapFullError)):
         return "The process has hit its address space limit. Raise `ulimit -v`, or LimitAS= in the systemd unit."
     if is_full(error):

@@ -1,9 +1,9 @@
-"""Terminal output as HTML and as plain text, without what only a terminal obeys.
+"""Conversion of terminal output with ANSI escape sequences to HTML and plain text.
 
-Pure. Colours become classes of the HTML. It is escaped and safe to put into a page, and uses only
-`<span class>`, because the pages' security policy forbids style attributes. 256-colour and true-colour codes are mapped to the
-nearest of the 16 named colours, which the style sheet defines for light and dark.
-Codes are those of ECMA-48 (SGR) and xterm's extensions 38/48.
+The HTML is escaped and uses only `<span class>`, because the Content Security Policy forbids style
+attributes. 256-colour and true-colour codes are mapped to the nearest of the 16 named colours,
+which the style sheet defines for the light and dark themes. The codes are those of ECMA-48 (SGR)
+and xterm's extensions 38 and 48.
 """
 
 import re
@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 _SEQUENCE = re.compile(
-    r"\x1b\[([0-9;:]*)m"  # SGR, the one we obey
+    r"\x1b\[([0-9;:]*)m"  # SGR, the only one that is interpreted
     r"|\x1b\[[0-?]*[ -/]*[@-~]"  # any other CSI
     r"|\x1b[\]PX^_].*?(?:\x07|\x1b\\|$)"  # OSC, DCS, SOS, PM, APC with their text
     r"|\x1b[ -/]*[0-~]?",  # two-character escapes, or a lone ESC
@@ -22,7 +22,7 @@ _CONTROL = MappingProxyType(
     {code: chr(0x2400 + code) for code in range(32) if chr(code) not in "\t\x1b"}
     | {0x7F: "\u2421"}
     | dict.fromkeys(range(128, 160), "�")
-    # Invisible characters that reorder text could make a line read as something else.
+    # Bidirectional control characters could be used to disguise the text of a line.
     | dict.fromkeys((*range(8234, 8239), *range(8294, 8298)), "�")
 )
 _FLAGS = MappingProxyType({1: "b", 2: "d", 3: "i", 4: "u", 7: "r", 9: "s"})
@@ -30,7 +30,7 @@ _OFF = MappingProxyType({22: "bd", 23: "i", 24: "u", 27: "r", 29: "s"})
 _INKS: MappingProxyType[int, int | None] = MappingProxyType(
     {30 + n: n for n in range(8)} | {90 + n: 8 + n for n in range(8)} | {39: None}
 )
-"""Codes of the ink; those of the paper are 10 higher."""
+"""Foreground colours by SGR code. Background codes are 10 higher."""
 _PALETTE = (
     (0, 0, 0), (205, 0, 0), (0, 205, 0), (205, 205, 0),
     (0, 0, 238), (205, 0, 205), (0, 205, 205), (229, 229, 229),
@@ -41,14 +41,14 @@ _LEVELS = (0, 95, 135, 175, 215, 255)
 
 
 class Pen(NamedTuple):
-    """What a terminal would write with: flags of `_FLAGS`, colours 0–15 or None."""
+    """The current text style: flags from `_FLAGS`, and colours 0–15 or None."""
 
     flags: str = ""
     ink: int | None = None
     paper: int | None = None
 
     def classes(self) -> str:
-        """Return the class names for this pen, empty for the plain one."""
+        """Return the CSS class names; empty for the default style."""
         names = [f"a-{flag}" for flag in self.flags]
         if self.ink is not None:
             names.append(f"f{self.ink}")
@@ -58,10 +58,10 @@ class Pen(NamedTuple):
 
 
 def line_html(line: bytes) -> str:
-    """Turn one line of output, without its line end, into HTML.
+    """Convert one log line, without its line ending, to HTML.
 
-    Each line starts with a plain pen, so that any part of an output can be shown alone. Bytes that
-    are not UTF-8 become U+FFFD. A carriage return starts the line over, as a progress bar means it.
+    Each line starts in the default style, so any part of a log can be shown on its own. Invalid
+    UTF-8 becomes U+FFFD. A carriage return discards the text before it, as progress bars expect.
     """
     text = line.decode("utf-8", "replace").rstrip("\r")
     text = text[text.rfind("\r") + 1 :]
@@ -79,12 +79,12 @@ def line_html(line: bytes) -> str:
 
 
 def plain_text(line: bytes) -> str:
-    """Return one line of output as a person reads it, to search in: no colours, no commands."""
+    """Return one log line without escape sequences, for searching."""
     return _without_commands(line.decode("utf-8", "replace"))
 
 
 def readable(text: str) -> str:
-    """Return lines of output for places that are no terminal: no commands, control characters as signs."""
+    """Strip escape sequences and replace control characters with visible symbols."""
     return "\n".join(_without_commands(line).translate(_CONTROL) for line in text.split("\n"))
 
 
@@ -103,7 +103,7 @@ def _span(text: str, pen: Pen) -> str:
 
 
 def _apply(pen: Pen, parameters: str) -> Pen:
-    # A colon separates the parts of one colour, a semicolon everything; few programs care.
+    # Colons separate the parts of one colour, but few programs distinguish them from semicolons.
     codes = [int(p[:6]) if p else 0 for p in parameters.replace(":", ";").split(";")]
     at = 0
     while at < len(codes):
@@ -131,7 +131,7 @@ def _simple(pen: Pen, code: int) -> Pen:
 
 
 def _extended(codes: list[int]) -> tuple[int | None, int]:
-    """Return the colour after a 38 or 48, and how many parameters it took."""
+    """Return the colour after code 38 or 48, and the number of parameters consumed."""
     if codes[:1] == [5] and len(codes) >= 2:
         return _from_256(codes[1]), 2
     if codes[:1] == [2] and len(codes) >= 4:

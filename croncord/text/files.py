@@ -1,7 +1,7 @@
-"""Reading the texts that people hand over, however their programs saved them.
+"""Reading of text files that users supply.
 
-UTF-8 and UTF-16 are told apart by their marks, which are no part of the text. Other encodings have none, so that
-what they say would be a guess: such a file is refused, with the line and what to do.
+UTF-8 and UTF-16 are distinguished by the byte order mark, which is removed. Other encodings would
+have to be guessed, so such a file is rejected with the line number and a hint.
 """
 
 import codecs
@@ -26,15 +26,15 @@ _LINE_END = re.compile(r"\r\n?|\n")
 
 
 def read_text(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> str:
-    r"""Return the text of a file, or of standard input for `-`, each line ended by `\n`.
+    r"""Return the text of a file, or of standard input for `-`, with `\n` line endings.
 
-    Raises Invalid naming the file, the line, and what to do.
+    Raises Invalid with the file name, the line and a hint.
     """
     return plain_lines(decode_text(read_bytes(source, at_most=at_most), name_of(source)))
 
 
 def read_bytes(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
-    """Return what a file, or standard input for `-`, holds; raises Invalid, also when it is larger."""
+    """Read a file, or standard input for `-`. Raises Invalid if unreadable or too large."""
     try:
         if source == STANDARD_INPUT:
             data = sys.stdin.buffer.read(at_most + 1)
@@ -51,14 +51,14 @@ def read_bytes(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
 
 
 def name_of(source: str | Path) -> str:
-    """Return what messages call a file."""
+    """Return the name of the source for error messages."""
     return "standard input" if source == STANDARD_INPUT else str(source)
 
 
 def decode_text(data: bytes, name: str) -> str:
-    """Return what the bytes say, without a byte order mark, its line ends as they are.
+    """Decode text, removing the byte order mark and keeping the line endings.
 
-    Raises Invalid, on the field `name`, with the first line that is no text and what to do.
+    Raises Invalid for the field `name`, with the first invalid line and a hint.
     """
     encoding = "utf-16" if data.startswith(_UTF16_MARKS) else "utf-8-sig"
     try:
@@ -75,12 +75,12 @@ def decode_text(data: bytes, name: str) -> str:
 
 
 def plain_lines(text: str) -> str:
-    r"""Return the text with `\n` at the end of each line, where Windows and old Macs write others."""
+    r"""Convert Windows and classic Mac line endings to `\n`."""
     return text.replace("\r\n", "\n") if "\n" in text else text.replace("\r", "\n")
 
 
 def pasted_signs(text: str, error: str) -> str:
-    """Say what to do when the line that an error names, or the one before, has signs of a page or a chat."""
+    """Return a hint if the error's line, or the one before, has copy-and-paste debris."""
     found = re.search(r"\bline (\d+)", error)
     number = int(found[1]) if found else 0
     near = "\n".join(text.split("\n")[max(0, number - 2) : number])
@@ -96,7 +96,7 @@ def pasted_signs(text: str, error: str) -> str:
 
 
 def _cause(data: bytes) -> tuple[str, str]:
-    """Return what is wrong with a line of bytes that are no text, and what to do."""
+    """Return why the data cannot be decoded, and a hint."""
     if data.startswith(_UTF16_MARKS):
         return (
             "is not valid UTF-16, although the file starts with a UTF-16 byte order mark",

@@ -1,4 +1,4 @@
-"""What the operating system said when something failed, in words for a person."""
+"""User-facing messages for operating system errors."""
 
 import errno
 import os
@@ -9,7 +9,7 @@ from croncord.errors import ConfigError, StartBlocked
 
 
 def os_error_text(error: Exception) -> str:
-    """Return why a file could not be read or a call not be made: no numbers, and never nothing."""
+    """Return a non-empty description of a file or network error, without the errno."""
     if isinstance(error, UnicodeDecodeError):
         return "not a text file"
     system = getattr(error, "os_error", error)  # aiohttp wraps it
@@ -18,13 +18,13 @@ def os_error_text(error: Exception) -> str:
         told = "the other side does not use TLS" if reason == "WRONG_VERSION_NUMBER" else reason
         return f"TLS handshake failed: {told}"
     if isinstance(system, OSError) and system.errno:
-        # Names that are not found have numbers of their own, below zero.
+        # Name resolution errors have their own, negative codes.
         return os.strerror(system.errno) if system.errno > 0 else str(system.strerror)
     return str(error) or "timed out"
 
 
 def cannot_listen(setting: Literal["http", "raft"], address: str, error: OSError) -> ConfigError:
-    """Return the error of a node that cannot have its address, with what to do about it."""
+    """Return the error, with a hint, for an address that a node cannot bind."""
     hints = {
         errno.EADDRINUSE: f"Stop the process that uses the port (see `ss -ltnp`), or change --{setting}.",
         errno.EACCES: f"Ports below 1024 require root. Choose a higher port with --{setting}.",

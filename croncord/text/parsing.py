@@ -1,6 +1,6 @@
-"""What people type or paste: lengths of time, lists, pairs. One grammar for options, settings, files and forms.
+"""Parsing of durations, lists and key-value pairs in options, settings, files and forms.
 
-Everything here raises ValueError with a message that names the text and shows what is understood.
+The parsers raise ValueError with a message that quotes the input and shows the accepted format.
 """
 
 import json
@@ -24,7 +24,7 @@ _UNSEEN: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u2060\ufeff"))
 
 
 def short_span(text: str) -> str:
-    """Return a length of time in its shortest spelling: `1 hour 30 min` is `1h30m`, `90` is `90s`."""
+    """Normalize a duration: `1 hour 30 min` becomes `1h30m`, and `90` becomes `90s`."""
     words = _NUMBER.sub(r" \1 ", text.lower()).split()
     if len(words) == 1:
         words.append("s")
@@ -41,7 +41,7 @@ def short_span(text: str) -> str:
 
 
 def seconds_in(text: str) -> int:
-    """Return a length of time in seconds: `90`, `5 min`, `1h30m` or `2 days`."""
+    """Parse a duration such as `90`, `5 min`, `1h30m` or `2 days` into seconds."""
     words = _NUMBER.split(short_span(text))[1:]
     return sum(
         int(count) * _SECONDS[unit] for count, unit in zip(words[::2], words[1::2], strict=True)
@@ -49,7 +49,7 @@ def seconds_in(text: str) -> int:
 
 
 def exact_number(text: str) -> Decimal | float:
-    """Parse a non-integer number of a TOML, JSON or YAML document, keeping digits such as the 0 of `3.10`."""
+    """Parse a float of a TOML, JSON or YAML document, keeping digits such as the 0 of `3.10`."""
     number = float(text)
     if not math.isfinite(number):
         raise ValueError(f"the number {text[:64]} is out of range")
@@ -58,18 +58,18 @@ def exact_number(text: str) -> Decimal | float:
 
 
 def words_in(text: str) -> list[str]:
-    """Return the entries of a list: between commas or line ends; one with a comma stands in quotes."""
+    """Split a list at commas and newlines. An entry that contains a comma must be quoted."""
     return [bare(entry) for entry in _entries(text)]
 
 
 def quoted(text: str, special: str) -> str:
-    """Put quotes around what would not be read back as it is between such characters."""
+    """Quote the text if it contains a `special` character or would not parse back unchanged."""
     plain = not any(c in text for c in f'"\n\r{special}') and bare(text) == text == text.strip()
     return text if plain else json.dumps(text, ensure_ascii=False)
 
 
 def pair_in(text: str) -> tuple[str, str]:
-    """Return both sides of `KEY=VALUE`. With a space before the equals sign, one after it is none of the value."""
+    """Split `KEY=VALUE`. If a space precedes `=`, leading spaces of the value are stripped."""
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
         raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
@@ -77,9 +77,9 @@ def pair_in(text: str) -> tuple[str, str]:
 
 
 def pairs_in(text: str) -> dict[str, str]:
-    """Return labels: `disk=ssd, zone=eu`, also with line ends or only spaces between them.
+    """Parse labels such as `disk=ssd, zone=eu`, separated by commas, newlines or spaces.
 
-    What would be read otherwise stands in quotes; a pair alone may hold commas without them.
+    Ambiguous keys and values must be quoted. A single pair may contain unquoted commas.
     """
     found: dict[str, str] = {}
     for entry in [text] if text.count("=") == 1 else _entries(text):
@@ -87,7 +87,7 @@ def pairs_in(text: str) -> dict[str, str]:
         are_several = '"' not in entry and all("=" in part.strip("=") for part in parts)
         for pair in parts if are_several else [entry]:
             match = _PAIR.fullmatch(pair)
-            # A quote that nothing closes is a character like others.
+            # An unclosed quote is an ordinary character.
             key, equals, value = (match[1], "=", match[2]) if match else pair.partition("=")
             name = bare(key.strip())
             if not equals or not name:
@@ -99,12 +99,12 @@ def pairs_in(text: str) -> dict[str, str]:
 
 
 def pairs_text(pairs: Mapping[str, str]) -> str:
-    """Return labels as they are typed in."""
+    """Format labels in the syntax of `pairs_in`."""
     return ", ".join(f"{quoted(k, ',=')}={quoted(v, ',=')}" for k, v in pairs.items())
 
 
 def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
-    """Return whose notices go where: `tag:db=dba-chat` for a tag, `etl-=etl-chat` for the beginning of names."""
+    """Parse notification routes: `tag:db=dba-chat` (tag) or `etl-=etl-chat` (job name prefix)."""
     found: dict[str, list[str]] = {}
     for entry in entries:
         jobs, channel = pair_in(entry)
@@ -120,7 +120,7 @@ def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
 
 
 def route_entries(routes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return routes as they are typed in."""
+    """Format routes in the syntax of `routes_in`."""
     return [
         f"{'tag:' + route['tag'] if route.get('tag') else route.get('prefix', '')}={channel}"
         for route in routes
@@ -129,7 +129,7 @@ def route_entries(routes: Iterable[Mapping[str, Any]]) -> list[str]:
 
 
 def bare(text: str) -> str:
-    """Take the quotes off a value in quotes, with `"` written as in JSON; any other is taken as it is."""
+    """Unquote a value, with JSON escapes inside double quotes. Return other text unchanged."""
     inner = text.strip()
     if len(inner) > 1 and inner[0] == inner[-1] == "'" and "'" not in inner[1:-1]:
         return inner[1:-1]
@@ -142,10 +142,10 @@ def bare(text: str) -> str:
 
 
 def plain_signs(text: str) -> str:
-    """Return what was pasted from a page or a chat as it is typed: spaces, hyphens and stars of ASCII."""
+    """Normalize pasted text to ASCII spaces, hyphens and asterisks."""
     return unicodedata.normalize("NFKC", text.translate(_UNSEEN)).translate(_DASHES)
 
 
 def _entries(text: str) -> Iterator[str]:
-    """Split at commas and line ends that are not inside quotes."""
+    """Split at commas and newlines outside quotes."""
     return filter(None, (entry.strip() for entry in _ENTRY.findall(text)))

@@ -13,7 +13,7 @@ _WORKER: Final = str(Path(__file__).with_name("regex_worker.py"))
 
 
 async def run_tasks(tasks: Sequence[Sequence[str]]) -> list[Any]:
-    """Return the answers to the tasks that finished within the limits. Raises OSError."""
+    """Return the results of the tasks that finished within the limits. Raises OSError."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", "-W", "ignore", _WORKER),
         stdin=PIPE,

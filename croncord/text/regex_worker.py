@@ -22,7 +22,6 @@ _NICENESS: Final = 5
 
 
 def answer(task: str, pattern: str, text: str = "") -> str | bool:
-    """Return the result of one task."""
     if task == "match":
         return re.fullmatch(pattern, text) is not None
     try:
@@ -33,7 +32,6 @@ def answer(task: str, pattern: str, text: str = "") -> str | bool:
 
 
 def main() -> None:
-    """Answer the tasks on standard input."""
     os.nice(_NICENESS)
     resource.setrlimit(resource.RLIMIT_CPU, (SECONDS, SECONDS))
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))

@@ -1,12 +1,12 @@
-"""How a node calls others over TLS. It takes OpenSSL alone, so that it costs a worker little."""
+"""TLS client contexts for calls between nodes. Imports only OpenSSL, to keep workers small."""
 
 import ssl
 from pathlib import Path
 from typing import Final
 
 NODE_PROTOCOL: Final = "croncord-node/1"
-"""Offered by ALPN in calls between nodes, so that only they are asked for a certificate: a browser
-that is asked would ask its user."""
+"""ALPN protocol of calls between nodes, so that only those are asked for a client certificate. A
+browser would prompt its user."""
 
 
 def verifying_context(ca: Path) -> ssl.SSLContext:
@@ -18,9 +18,9 @@ def verifying_context(ca: Path) -> ssl.SSLContext:
 
 
 def calling_context(cert: Path, key: Path, ca: Path) -> ssl.SSLContext:
-    """Load the files; who is called has to prove its host name. Raises ssl.SSLError, OSError."""
+    """Return a mutual TLS context that verifies host names. Raises ssl.SSLError, OSError."""
     context = verifying_context(ca)
-    # Without a password function OpenSSL would ask the terminal.
+    # Without a password callback, OpenSSL would prompt on the terminal.
     context.load_cert_chain(cert, key, password=lambda: "")
     context.set_alpn_protocols([NODE_PROTOCOL, "http/1.1"])
     return context

@@ -1,4 +1,4 @@
-"""What must hold of a node's certificate, its key and its authority, and the sentence when it does not."""
+"""Validation of a node's certificate, private key and CA files."""
 
 import ipaddress
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ _RENEW = "Renew it on the host that has the CA key: croncord cluster init-tls --
 
 
 class TlsFiles(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a node finds its certificate."""
+    """Paths of a node's certificate, private key and CA certificate."""
 
     cert: Path
     key: Path
@@ -33,15 +33,15 @@ class TlsFiles(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """Whom the certificate must prove."""
+    """The identity that the certificate must match."""
 
     name: str
     host: str
-    """Under which others reach the node's web address; nothing for a worker, which nobody calls."""
+    """The node's advertised HTTP host; empty for a worker, which accepts no connections."""
 
 
 def check_files(files: TlsFiles, identity: Identity, at: datetime) -> x509.Certificate:
-    """Return the node's certificate. Raises ConfigError for what can be seen in the files."""
+    """Validate the files and return the node's certificate. Raises ConfigError."""
     certificate = check_pair(files.cert, files.key, identity, at)
     authorities = _certificates("tls_ca", files.ca)
     if not any(_is_current(each, at) for each in authorities):
@@ -51,7 +51,7 @@ def check_files(files: TlsFiles, identity: Identity, at: datetime) -> x509.Certi
 
 
 def check_pair(cert: Path, key: Path, identity: Identity, at: datetime) -> x509.Certificate:
-    """Do the same where the authority is not known yet."""
+    """Like `check_files`, for when the CA is not known yet."""
     certificate = _certificates("tls_cert", cert)[0]
     _check_key(cert, key, certificate)
     _check_time("tls_cert", cert, certificate, at, _RENEW + identity.name)
@@ -159,7 +159,7 @@ def _covers(hosts: tuple[str, ...], host: str) -> bool:
     host = spelling(host)
     try:
         if ipaddress.ip_address(host).is_unspecified:
-            return True  # all addresses: which one others use is not known here
+            return True  # wildcard address: the one that clients use is unknown
     except ValueError:
         pass
     return host in hosts or f"*.{host.partition('.')[2]}" in hosts

@@ -1,4 +1,4 @@
-"""The five ways in which a node speaks TLS, made of one certificate, and a rehearsal of them."""
+"""The five TLS contexts of a node, built from one certificate and self-tested."""
 
 import ssl
 from typing import Final
@@ -17,18 +17,18 @@ class Contexts(msgspec.Struct, frozen=True):
     """One per kind of connection; `ssl.SSLContext` objects can be shared by threads."""
 
     web: ssl.SSLContext
-    """Answers people and programs."""
+    """Server context for browsers and API clients."""
     nodes: ssl.SSLContext
-    """Answers other nodes, which must show a certificate of the authority."""
+    """Server context for other nodes, which must present a certificate from the CA."""
     caller: ssl.SSLContext
-    """Calls other nodes' web addresses, checking host names."""
+    """Client context for other nodes' HTTP addresses. Verifies host names."""
     raft_server: ssl.SSLContext
-    """Both sides show a certificate. Names of nodes are checked by the wire, not host names."""
+    """Mutual TLS. The Raft transport verifies node names instead of host names."""
     raft_client: ssl.SSLContext
 
 
 def make_contexts(files: TlsFiles) -> Contexts:
-    """Load the files. Raises ConfigError when OpenSSL refuses them."""
+    """Load and self-test the contexts. Raises ConfigError if OpenSSL rejects the files."""
     try:
         contexts = Contexts(
             web=_server(files),
@@ -51,7 +51,7 @@ def _server(
         context.load_verify_locations(files.ca)
         context.verify_mode = ssl.CERT_REQUIRED
     if newest_only:
-        context.num_tickets = 0  # connections between nodes last; none is resumed
+        context.num_tickets = 0  # node connections are long-lived and never resumed
     return context
 
 
@@ -65,13 +65,13 @@ def _raft_client(files: TlsFiles) -> ssl.SSLContext:
 def _loaded(protocol: int, files: TlsFiles, *, newest_only: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3 if newest_only else ssl.TLSVersion.TLSv1_2
-    # Without a password function OpenSSL would ask the terminal.
+    # Without a password callback, OpenSSL would prompt on the terminal.
     context.load_cert_chain(files.cert, files.key, password=lambda: "")
     return context
 
 
 def _rehearse(contexts: Contexts, files: TlsFiles) -> None:
-    """Let this node connect to itself in memory: what fails here would fail with every other."""
+    """Perform an in-memory handshake with this node itself, to detect errors early."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = contexts.raft_client.wrap_bio(to_client, to_server)
     server = contexts.raft_server.wrap_bio(to_server, to_client, server_side=True)

@@ -1,8 +1,7 @@
-"""`croncord cluster init-tls`: an authority and certificates of nodes as files in a directory.
+"""The directory of CA and node certificates that `croncord cluster init-tls` manages.
 
-    DIR/ca.pem   DIR/ca.key   DIR/NODE/cert.pem   DIR/NODE/key.pem
-
-Nothing is made twice: what is there and still fits is kept. Every file is for its owner only.
+It contains `ca.pem`, `ca.key`, `NODE/cert.pem` and `NODE/key.pem`. Existing files that are still
+valid are kept. All files have mode 0600.
 """
 
 from collections.abc import Sequence
@@ -28,11 +27,11 @@ from croncord.tls.authority import (
 
 
 class NodeWish(msgspec.Struct, frozen=True):
-    """A node that is to have a certificate."""
+    """A request for a node certificate."""
 
     name: str
     hosts: tuple[str, ...] = ()
-    """Under which others reach it; empty keeps those of its present certificate."""
+    """The node's host names and IP addresses. Empty keeps those of its current certificate."""
 
 
 class NodeFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,14 +43,14 @@ class NodeFiles(msgspec.Struct, frozen=True, kw_only=True):
     expires_at: datetime
     certificate: str
     key: str
-    """Paths."""
+    """`certificate` and `key` are file paths."""
 
 
 class Directory:
     """The files of one cluster. All methods raise ConfigError."""
 
     def __init__(self, path: Path, at: datetime) -> None:
-        """Read or make the authority in `path`, as of the time `at`."""
+        """Load or create the CA in `path`. `at` is the current time."""
         self._path, self._at = path, at
         self.ca, self.ca_key = path / "ca.pem", path / "ca.key"
         self.made_authority = False
@@ -97,10 +96,9 @@ class Directory:
     def provide(
         self, wishes: Sequence[NodeWish], *, renew: bool = False, days_left: int = 0, days: int
     ) -> list[NodeFiles]:
-        """Give every node its certificate, good for `days`.
+        """Ensure that each node has a certificate. New ones are valid for `days`.
 
-        With `renew` a new one even if the present one is good; otherwise one that ends within
-        `days_left` days is renewed.
+        A certificate that expires within `days_left` days is renewed. With `renew`, all are.
         """
         for wish in wishes:
             _check_name(wish.name)
@@ -177,7 +175,7 @@ def _check_name(name: str) -> None:
 
 
 def _write(path: Path, content: bytes) -> None:
-    """Write a file for its owner only, whole or not at all."""
+    """Write a file atomically with mode 0600."""
     aside = path.with_name(path.name + ".new")
     aside.unlink(missing_ok=True)
     aside.touch(mode=0o600, exist_ok=False)

@@ -1,1 +1,1 @@
-"""The door for browsers and programs: HTTP API and pages."""
+"""The HTTP API and the web UI."""

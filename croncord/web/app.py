@@ -1,4 +1,4 @@
-"""The web application: routes of API, pages and peers behind one set of checks."""
+"""The web application: API, UI and peer routes behind shared middleware."""
 
 from collections.abc import Collection, Iterable, Sequence
 
@@ -42,9 +42,9 @@ def create_app(
 ) -> web.Application:
     """Build the application.
 
-    `allowed_hosts` are names, without port, under which this node may be addressed besides those
-    of the members. `extra_routes` are the pages; `error_page` shows problems to people. Handlers
-    find who asks by `croncord.web.auth.caller(request)`.
+    `allowed_hosts` are host names, without port, that this node accepts in addition to the members'
+    names. `extra_routes` are the UI pages, and `error_page` renders errors as HTML. Handlers get
+    the caller from `croncord.web.auth.caller(request)`.
     """
     requests = RequestTally()
     app = web.Application(

@@ -1,4 +1,4 @@
-"""What the doors share: the services, and what this site knows of itself."""
+"""Application keys, site settings and request helpers shared by the API and the web UI."""
 
 import re
 from collections.abc import Sequence
@@ -13,13 +13,13 @@ from croncord.service import Services
 
 @dataclass(frozen=True, kw_only=True)
 class Site:
-    """How this node is reached."""
+    """The settings that determine how clients reach this node."""
 
     tls: bool = False
     allowed_hosts: frozenset[str] = field(default_factory=frozenset)
-    """Host names under which this node may be addressed, besides those the cluster knows."""
+    """Accepted host names, in addition to those that the cluster knows."""
     trusted_proxies: Sequence[Network] = ()
-    """Whose word counts on where a request comes from."""
+    """Proxies whose forwarding headers are trusted."""
     public_url: str = ""
     """This node's `public_url` setting, for the time before a new cluster has stored it."""
 
@@ -34,9 +34,9 @@ PUBLIC_PATHS = frozenset(
     }
 )
 SECRET_PREFIXES = ("/api/v1/start/", "/api/v1/started/", "/api/v1/ping/")
-"""What is below has a secret in its path, which is what lets one in."""
+"""Paths below these prefixes contain a secret that authenticates the request."""
 PUBLIC_PREFIXES = ("/static/", "/internal/", *SECRET_PREFIXES)
-"""Open to everybody: assets, and what proves itself in its own way."""
+"""Paths that need no sign-in: static assets, and endpoints with their own authentication."""
 
 
 _SECRET_PATH: Final = re.compile(f"({'|'.join(SECRET_PREFIXES)}).+")
@@ -61,20 +61,19 @@ def _masked(word: re.Match[str]) -> str:
 
 
 def is_public(path: str) -> bool:
-    """Whether the path is answered without knowing who asks."""
+    """Return whether the path is served without authentication."""
     return path in PUBLIC_PATHS or path.startswith(PUBLIC_PREFIXES)
 
 
 def has_left(request: web.Request) -> bool:
-    """Whether the client has closed its connection."""
     return request.transport is None or request.transport.is_closing()
 
 
 def is_refresh(request: web.Request) -> bool:
-    """Whether a script of an open page sent the request, and not the user's navigation."""
+    """Return whether the request is a live refresh of an open page, not a navigation."""
     return "X-Croncord-Live" in request.headers
 
 
 def is_api(path: str) -> bool:
-    """Whether a program asks, which wants JSON even for errors."""
+    """Return whether the path is for programs, which expect errors as JSON."""
     return path.startswith(("/api/", "/internal/")) or path in {"/healthz", "/readyz", "/metrics"}

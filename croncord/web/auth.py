@@ -1,8 +1,8 @@
-"""Who asks: a Bearer token, or the browser's session cookie with its CSRF token.
+"""Request authentication by Bearer token or by session cookie with a CSRF token.
 
-A cookie is sent by the browser whoever wrote the page; so a change that comes with a cookie must
-repeat the CSRF token, in the header `X-CSRF-Token` or the form field `csrf_token`. A Bearer token
-cannot be sent by a foreign page and needs none.
+Browsers send cookies regardless of which page makes the request. A change with a cookie must
+therefore include the CSRF token in the `X-CSRF-Token` header or the `csrf_token` form field. A
+Bearer token needs none, because a foreign page cannot send it.
 """
 
 import hashlib
@@ -29,7 +29,7 @@ _CALLER: web.RequestKey[Caller] = web.RequestKey("caller", Caller)
 
 
 def caller(request: web.Request) -> Caller:
-    """Return who asks. Raises Unauthenticated."""
+    """Return the authenticated caller. Raises Unauthenticated."""
     found: Caller | None = request.get(_CALLER)
     if found is None:
         raise Unauthenticated(
@@ -49,18 +49,18 @@ def acting_as(request: web.Request, other: Caller) -> Iterator[None]:
 
 
 def caller_name(request: web.Request) -> str:
-    """Return who asks, for logs: a name, never a secret; `-` for nobody."""
+    """Return the caller's name for logs, never a secret; `-` if unauthenticated."""
     found: Caller | None = request.get(_CALLER)
     return found.name if found else "-"
 
 
 def address_of(request: web.Request) -> str:
-    """Return the address of who asks; behind a proxy that is not trusted it is the proxy's."""
+    """Return the client's IP address. Behind an untrusted proxy, this is the proxy's."""
     return request.remote or "unknown"
 
 
 async def identify(request: web.Request) -> None:
-    """Note who asks, if anybody known does. Raises Unauthenticated for a token that is not known."""
+    """Attach the caller to the request, if any. Raises Unauthenticated for an invalid token."""
     found = await _authenticate(request)
     if found is not None:
         request[_CALLER] = found
@@ -91,14 +91,14 @@ async def _authenticate(request: web.Request) -> Caller | None:
 
 
 def confirm(request: web.Request) -> None:
-    """Look again at what let the caller in. Raises Unauthenticated, Conflict."""
+    """Revalidate the caller's credentials. Raises Unauthenticated, Conflict."""
     found: Caller | None = request.get(_CALLER)
     if found is not None:
         request.app[SERVICES].access.confirm(found)
 
 
 async def check_csrf(request: web.Request) -> None:
-    """Raise Forbidden for a change with a cookie that does not repeat its CSRF token."""
+    """Raise Forbidden for a cookie-authenticated change without a valid CSRF token."""
     found: Caller | None = request.get(_CALLER)
     if request.method in SAFE_METHODS or found is None or not found.csrf:
         return
@@ -114,21 +114,21 @@ async def check_csrf(request: web.Request) -> None:
 
 
 def cookie_name(request: web.Request) -> str:
-    """Return a name of its own per cluster: browsers share cookies between ports of a host."""
+    """Return a cluster-specific cookie name: browsers share cookies between a host's ports."""
     cluster_id = request.app[SERVICES].replica.state.cluster_id
     visit = visit_of(request)
-    # Browsers take `__Host-` for a whole site only.
+    # Browsers accept `__Host-` only for the path `/`.
     prefix = ("__Secure-" if visit.root else "__Host-") if visit.is_https else ""
     return f"{prefix}croncord_{hashlib.sha256(cluster_id.encode()).hexdigest()[:8]}"
 
 
 def cookie_of(request: web.Request) -> str:
-    """Return the session cookie that came along, empty for none."""
+    """Return the session cookie; empty if there is none."""
     return request.cookies.get(cookie_name(request), "")
 
 
 def begin_session(request: web.Request, response: web.StreamResponse, cookie: str) -> None:
-    """Have the browser keep the cookie that `AccessService` gave."""
+    """Set the session cookie."""
     response.set_cookie(
         cookie_name(request),
         cookie,
@@ -141,12 +141,12 @@ def begin_session(request: web.Request, response: web.StreamResponse, cookie: st
 
 
 def browser_mark_of(request: web.Request) -> str:
-    """Return what the browser kept from signing in with a password before; empty for nothing."""
+    """Return the known-browser cookie; empty if there is none."""
     return request.cookies.get(f"{cookie_name(request)}_known", "")
 
 
 def know_browser(request: web.Request, response: web.StreamResponse, mark: str) -> None:
-    """Have the browser keep that somebody signed in with a password: others' guesses do not slow it."""
+    """Set the known-browser cookie, so that other clients' failures do not throttle sign-in."""
     response.set_cookie(
         f"{cookie_name(request)}_known",
         mark,
@@ -159,7 +159,7 @@ def know_browser(request: web.Request, response: web.StreamResponse, mark: str) 
 
 
 def end_session(request: web.Request, response: web.StreamResponse) -> None:
-    """Have the browser forget the cookie."""
+    """Delete the session cookie."""
     response.del_cookie(
         cookie_name(request),
         path="/",

@@ -1,9 +1,8 @@
-"""Small pictures as SVG text, drawn from rows that the API gives. Pure.
+"""Small SVG charts of API data. Pure functions.
 
-Colours come from classes of the style sheet; no picture relies on colour alone: in the strip of
-runs each state has its own height and outline. Every picture carries a sentence for those who do
-not see it. One path per state keeps a page of a hundred strips small, and what succeeded one after the
-other is one dashed line.
+Colors come from CSS classes, and no chart relies on color alone: in the run strip, each state has
+its own height and outline. Every chart has a text alternative. To keep a page of a hundred strips
+small, each state is one path, and consecutive successes are one dashed line.
 """
 
 from collections import Counter
@@ -20,7 +19,7 @@ Row = Mapping[str, Any]
 
 CELL, GAP, HEIGHT = 5, 1, 20
 STEP = CELL + GAP
-"""What a run takes of a strip, and of the chart of durations below it."""
+"""Width of one run in a strip and in the duration chart below it."""
 
 
 def _full_notched(x: int) -> str:
@@ -42,12 +41,12 @@ def _bar(x: int) -> str:
 
 
 def _hollow(x: int) -> str:
-    """Draw a low frame: nothing ran, and that was meant."""
+    """Draw a low outline, for a run that was skipped on purpose."""
     return f"M{x + 0.5} 14.5h4v5h-4z"
 
 
 def _hollow_tall(x: int) -> str:
-    """Draw a frame of full height: something should have run."""
+    """Draw a full-height outline, for a run that should have started."""
     return f"M{x + 0.5} .5h4v19h-4z"
 
 
@@ -78,7 +77,7 @@ _OUTLINED = frozenset({"missed", "skipped", "running"})
 
 
 def tally(rows: Sequence[Row]) -> str:
-    """Say how runs ended, most frequent first: `28 succeeded, 2 failed`."""
+    """Summarize run states, most frequent first: `28 succeeded, 2 failed`."""
     return _counted([str(row["state"]) for row in rows])
 
 
@@ -94,7 +93,7 @@ def strip(rows: Sequence[Row], *, cells: int = 30) -> Markup:
 
 @lru_cache(maxsize=4096)
 def _drawn(shown: tuple[str, ...], cells: int) -> Markup:
-    """Draw a strip of states; those of most jobs look the same."""
+    """Draw a strip of states. Cached, because most jobs have identical strips."""
     start = cells - len(shown)
     width = cells * STEP - GAP
     paths: dict[str, list[str]] = {}
@@ -131,7 +130,7 @@ def _drawn(shown: tuple[str, ...], cells: int) -> Markup:
 
 
 def meter(share: float | None, *, label: str) -> Markup:
-    """Draw a bar that is filled to `share` (0 to 1); it turns to a warning above 85 %."""
+    """Draw a bar filled to `share` (0 to 1), as a warning from 85% and an error from 95%."""
     if share is None:
         return Markup("")
     filled = round(max(0.0, min(1.0, share)) * 100, 1)
@@ -144,24 +143,24 @@ def meter(share: float | None, *, label: str) -> Markup:
 
 
 class Quorum(NamedTuple):
-    """The arithmetic of a majority, for pictures and sentences."""
+    """Quorum arithmetic for charts and status text."""
 
     voters: int
     answering: int
 
     @property
     def needed(self) -> int:
-        """How many voters make a majority."""
+        """The number of voters in a quorum."""
         return self.voters // 2 + 1
 
     @property
     def spare(self) -> int:
-        """How many more voters may fail; negative when there is no majority."""
+        """The number of further voter failures tolerated; negative without a quorum."""
         return self.answering - self.needed
 
     @property
     def sentence(self) -> str:
-        """Say what the cluster survives now."""
+        """A description of the cluster's current fault tolerance."""
         if self.voters == 1:
             return "The cluster has a single voter. If it fails, no new runs start."
         if self.spare < 0:
@@ -172,7 +171,7 @@ class Quorum(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """One run in the large strip: a link that says what it is."""
+    """One run in the large strip: a labeled link."""
 
     x: int
     shape: str
@@ -183,7 +182,7 @@ class Cell(NamedTuple):
 
 
 def cell(row: Row, title: str, place: int = 0) -> Cell:
-    """Return the cell of a run at that place of the strip; `title` is its time in words."""
+    """Return a run's cell at that position in the strip. `title` is its formatted time."""
     state = row["state"]
     return Cell(
         x=place * STEP,
@@ -199,7 +198,7 @@ _LEVELS = 4
 
 
 def minute_strip(counts: Sequence[int], top: int, *, label: str) -> Markup:
-    """Draw sixty minutes: the more launches, the taller and darker; one path per level."""
+    """Draw one hour by minute. More runs make a taller, darker bar; one path per shade."""
     paths: dict[int, list[str]] = {}
     for minute, number in enumerate(counts):
         if number:
@@ -218,7 +217,7 @@ def minute_strip(counts: Sequence[int], top: int, *, label: str) -> Markup:
 
 
 class Stack(NamedTuple):
-    """Half an hour of the timeline: parts from the bottom up, as (state, y, height) of 100."""
+    """A half-hour bar of the timeline. `parts` are (state, y, height) in percent, bottom first."""
 
     x: int
     parts: tuple[tuple[str, float, float], ...]
@@ -242,10 +241,10 @@ _STACK_ORDER = (
 def stacks(
     steps: Sequence[tuple[str, Mapping[str, int]]], *, title: Callable[[str], str]
 ) -> tuple[Stack, ...]:
-    """Lay out half-hours of `(time, {state: count})` as stacked bars; `planned` ones are outlined.
+    """Lay out half-hours of `(time, {state: count})` as stacked bars.
 
-    The highest bar is full. Failures are on top, where they are seen, and only plans above them; no
-    part is thinner than a line.
+    The tallest bar has full height. Failures are on top for visibility, below only `planned` runs,
+    which are outlined. Each part has a minimum height.
     """
     top = max((sum(counts.values()) for _, counts in steps), default=0) or 1
     found = []

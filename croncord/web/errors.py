@@ -1,4 +1,4 @@
-"""From exceptions to answers: the one place. Programs get `application/problem+json` (RFC 9457)."""
+"""Converts exceptions to HTTP responses: `application/problem+json` (RFC 9457) or HTML."""
 
 import logging
 import secrets
@@ -43,17 +43,15 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     detail: str
     hint: str = ""
     errors: list[FieldError] = []
-    """Each wrong field, for 422."""
     outcome: str = ""
-    """`unknown` when the change may yet take effect, for 504."""
 
 
 ErrorPage = Callable[[web.Request, Problem], Awaitable[web.StreamResponse]]
-"""Shows a problem to a person: the renderer of the pages."""
+"""Renders a problem as an HTML page."""
 
 
 class UnsupportedMedia(CronCordError):
-    """The body is not of a type that is understood here."""
+    """The request body has an unsupported content type."""
 
     kind = "unsupported-media"
     status = 415
@@ -62,7 +60,7 @@ class UnsupportedMedia(CronCordError):
 
 
 def problem_of(error: Exception) -> Problem:
-    """Describe an exception. One that nobody expected gets an id, which stands in the log."""
+    """Convert an exception to a problem. An unexpected one is logged with an error ID."""
     if isinstance(error, CronCordError):
         return Problem(
             type=_type(error.kind),
@@ -94,7 +92,7 @@ def problem_of(error: Exception) -> Problem:
 
 
 def _shortened(text: str, limit: int = _MESSAGE_CHARACTERS_MAX) -> str:
-    """Cut the middle out of a long text: it quotes the request there, and ends with the cause."""
+    """Cut the middle of a long text, which quotes the request. The cause is at the end."""
     return text if len(text) <= limit else f"{text[: limit // 2]}…{text[-limit // 2 :]}"
 
 
@@ -123,7 +121,7 @@ def _of_aiohttp(error: web.HTTPException) -> Problem:
 async def answer(
     request: web.Request, error: Exception, error_page: ErrorPage | None
 ) -> web.StreamResponse:
-    """Return the answer that tells of the exception, as a page where a person asks."""
+    """Return the error response: JSON for API paths, otherwise an HTML page."""
     problem = problem_of(error)
     if error_page is not None and not is_api(request.path):
         response = await error_page(request, problem)

@@ -1,6 +1,6 @@
-"""Numbers, times and states as a person reads them. Pure: "now" is always an argument.
+"""Display formatting of numbers, times and states. The current time is always an argument.
 
-Times are shown with the letters of their zone; nothing here knows a default zone but UTC.
+Times include their time zone abbreviation. The only default zone is UTC.
 """
 
 import re
@@ -20,7 +20,7 @@ _SHELL_PREFIX = re.compile(r"^/\S+/script: (?=line \d+: )")
 
 
 class Look(NamedTuple):
-    """How a state is shown: a word, the name of an icon, and a tone of the style sheet."""
+    """Display style of a state: label, icon name and CSS tone."""
 
     word: str
     icon: str
@@ -126,14 +126,14 @@ _EXITS = MappingProxyType(
 
 
 _TOLD_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
-"""As `croncord.domain.runs.explanation.when` writes it."""
+"""Matches the format of `croncord.domain.runs.explanation.when`."""
 
 _kept = lru_cache(maxsize=4096)
-"""For times: a page that is looked at asks for the same ones every few seconds."""
+"""An open page formats the same times again every few seconds."""
 
 
 def look(state: str) -> Look:
-    """Return how a state is shown; an unknown one is shown by its own name."""
+    """Return a state's display style. An unknown state is labeled with its name."""
     return LOOKS.get(state) or Look(state.replace("_", " ").capitalize(), "info", "mute")
 
 
@@ -150,12 +150,12 @@ def extent(state: str, summary: str) -> str:
 
 
 def reason_words(reason: str | None) -> str:
-    """Say a reason as half a sentence; empty for none."""
+    """Return a reason as a lowercase clause; empty for None."""
     return REASONS.get(reason, reason.replace("_", " ")) if reason else ""
 
 
 def instant(text: str | datetime | None) -> datetime | None:
-    """Read a time as the API writes it; None stays None. Raises ValueError."""
+    """Parse an API timestamp, passing None through. Raises ValueError."""
     if text is None or text == "":
         return None
     if isinstance(text, datetime):
@@ -165,14 +165,14 @@ def instant(text: str | datetime | None) -> datetime | None:
 
 
 def just_after(when: str) -> str:
-    """Return the time a millisecond later: the end of a range that has this one in it."""
+    """Return the time plus one millisecond, as the exclusive end of a range that includes it."""
     at = instant(when)
     return "" if at is None else iso_utc(at + timedelta(milliseconds=1))
 
 
 @_kept
 def stamp(when: str | datetime | None, zone: str = "UTC", *, seconds: bool = False) -> str:
-    """Write a time with weekday and zone letters: `Tue 24 Nov 02:30 CET`, the year when asked."""
+    """Format a time with weekday and zone: `Tue 24 Nov 02:30 CET`."""
     at = instant(when)
     if at is None:
         return "–"
@@ -183,7 +183,7 @@ def stamp(when: str | datetime | None, zone: str = "UTC", *, seconds: bool = Fal
 
 @_kept
 def full_stamp(when: str | datetime | None, zone: str = "UTC") -> str:
-    """Write a time to the second, with its year."""
+    """Format a time with year and seconds."""
     at = instant(when)
     if at is None:
         return "–"
@@ -193,7 +193,10 @@ def full_stamp(when: str | datetime | None, zone: str = "UTC") -> str:
 
 @_kept
 def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
-    """Write a time on a zone's clock and in UTC: `Tue 24 Nov 02:30:00 CET · 01:30 UTC`, its day where it differs."""
+    """Format a time in a zone and in UTC: `Tue 24 Nov 02:30:00 CET · 01:30 UTC`.
+
+    The UTC date is added if it differs.
+    """
     at = instant(when)
     if at is None or zone in ("", "UTC"):
         return full_stamp(when)
@@ -203,24 +206,24 @@ def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
 
 
 def on_clock(sentence: str, zone: str) -> str:
-    """Write the times in one of our own sentences, which are in UTC, on a zone's clock."""
+    """Convert the UTC times in a generated message to another time zone."""
     return _TOLD_TIME.sub(lambda found: full_stamp(f"{found[1]}Z", zone), sentence)
 
 
 def clock_time(when: str | datetime | None, zone: str = "UTC") -> str:
-    """Write only the time of day: `02:30:00`, for lists whose date is known."""
+    """Format only the time of day, `02:30:00`, for lists whose date is known."""
     at = instant(when)
     return "–" if at is None else f"{at.astimezone(zone_info(zone or 'UTC')):%H:%M:%S}"
 
 
 def letters(local: datetime) -> str:
-    """Return the zone's letters, or its offset where the zone has none."""
+    """Return the time zone abbreviation, or the UTC offset if there is none."""
     name = local.tzname() or ""
     return name if name[:1].isalpha() else f"UTC{local:%z}"
 
 
 def duration(seconds: float | None) -> str:
-    """Write a length of time with at most two units: `0.4 s`, `3 min 12 s`, `1 d 8 h`."""
+    """Format a duration with at most two units: `0.4 s`, `3 min 12 s`, `1 d 8 h`."""
     if seconds is None:
         return "–"
     if seconds < 1:
@@ -242,7 +245,7 @@ def duration(seconds: float | None) -> str:
 
 
 def relative(when: str | datetime | None, now: datetime) -> str:
-    """Write a time as seen from now: `in 8 h 5 min`, `3 min ago`, `now`. The past needs one unit."""
+    """Format a relative time: `in 8 h 5 min`, `3 min ago`, `now`. Past times have one unit."""
     at = instant(when)
     if at is None:
         return "–"
@@ -266,7 +269,7 @@ def _largest_unit(seconds: float) -> str:
 
 
 def later(when: str, minutes: int) -> str:
-    """Return the time so many minutes after, as the API writes times."""
+    """Add minutes to a time and return it in API format."""
     at = instant(when)
     return "" if at is None else f"{at + timedelta(minutes=minutes):%Y-%m-%dT%H:%M:%SZ}"
 
@@ -278,7 +281,7 @@ def seconds_between(start: str | datetime | None, end: str | datetime | None) ->
 
 
 def byte_size(count: float | None) -> str:
-    """Write a number of bytes in decimal units: `312 kB`, `1.2 MB`."""
+    """Format a size in decimal units: `312 kB`, `1.2 MB`."""
     if count is None:
         return "–"
     if count < 1000:
@@ -291,12 +294,12 @@ def byte_size(count: float | None) -> str:
 
 
 def count(number: int, one: str, many: str = "") -> str:
-    """Write a number with its noun: `1 job`, `1,234 jobs`."""
+    """Format a number with its noun: `1 job`, `1,234 jobs`."""
     return f"{number:,} {one if number == 1 else many or one + 's'}"
 
 
 def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:
-    """Say what an exit status usually means; empty when there is none."""
+    """Return the usual meaning of an exit status; empty if it has none."""
     if signal_number:
         return f"terminated by {_signal_name(signal_number)}"
     if exit_code is None:
@@ -315,13 +318,13 @@ def _signal_name(number: int) -> str:
 
 
 def last_line(excerpt: str | None) -> str:
-    """Return the last line that a script wrote, without the long path that a shell calls it by."""
+    """Return a script's last log line, without the script path that the shell prepends."""
     lines = (excerpt or "").rstrip().splitlines()
     return _SHELL_PREFIX.sub("", lines[-1])[:_LINE_SHOWN].strip() if lines else ""
 
 
 def offset_words(milliseconds: float | None) -> str:
-    """Write a clock difference with its sign: `+12 ms`, `−1.3 s`."""
+    """Format a clock offset with its sign: `+12 ms`, `−1.3 s`."""
     if milliseconds is None:
         return "–"
     size = abs(milliseconds)
@@ -332,7 +335,7 @@ def offset_words(milliseconds: float | None) -> str:
 
 
 def sentence(text: str) -> str:
-    """Write an error's message as a sentence."""
+    """Capitalize an error message and end it with a period."""
     text = text.strip()
     return (
         f"{text[:1].upper()}{text[1:]}{'' if text.endswith(('.', '!', '?')) else '.'}"
@@ -342,12 +345,12 @@ def sentence(text: str) -> str:
 
 
 def notice_kind(kind: str) -> str:
-    """Say what a kind of notice is about."""
+    """Return the label of a notification kind."""
     return NOTICES.get(kind, kind)
 
 
 def person(name: str) -> str:
-    """Write who did something: `ada` for a user, `token deploy` for a program, as agreed else."""
+    """Format an actor name: `user:ada` as `ada`, `token:deploy` as `token deploy`."""
     kind, colon, rest = name.partition(":")
     if not colon:
         return name

@@ -1,4 +1,4 @@
-"""Forms that browsers send: what was typed, and the files that were chosen."""
+"""Parsing of URL-encoded and multipart forms, including file uploads."""
 
 import asyncio
 import tempfile
@@ -16,9 +16,9 @@ from croncord.text.os_errors import os_error_text
 
 MULTIPART: Final = "multipart/form-data"
 FILES_BYTES_MAX: Final = 2 * 2**20
-"""What the files of a form may have together; a field may take less."""
+"""Total size limit for the files of a form. A field may have a lower limit."""
 PIECE_SECONDS: Final = 60.0
-"""So long each piece of a file for a run may take."""
+"""Timeout for receiving each chunk of an input file."""
 _CHUNK_BYTES: Final = 2**16
 _STARTS_RUN: Final = frozenset(
     (
@@ -31,7 +31,7 @@ _STARTS_RUN: Final = frozenset(
 
 
 class BodyLimit(NamedTuple):
-    """How large a multipart form may be, and what to do about a larger one."""
+    """Size limit for a multipart form, and the hint for a form that exceeds it."""
 
     size: int
     hint: str
@@ -54,14 +54,14 @@ _RUN_LIMIT: Final = BodyLimit(
 
 
 class Upload(NamedTuple):
-    """A file that was chosen."""
+    """An uploaded file."""
 
     filename: str
     size: int
     data: bytes
-    """Empty when the file is larger than any field takes, and when it is for a run."""
+    """Empty if the file exceeds the size limit, or if it is an input file for a run."""
     file: IO[bytes] | None = None
-    """What is in it, if it is for a run."""
+    """Temporary file with the content of an input file."""
 
 
 Form = MultiDictProxy[str | Upload]
@@ -76,11 +76,11 @@ def limit_form(request: web.Request, limit: BodyLimit) -> None:
 
 
 async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form:
-    """Return the form that came with the request, an empty one when none did.
+    """Return the request's form, or an empty form if it has none.
 
-    A file that is too large comes in all the same, so that the page can say so beside its field and
-    keep what was typed. Of files for a run only the names are kept if so wished, as of strangers.
-    Raises TooLarge, Malformed.
+    An oversized file does not fail the request, so that the page can show a field error and keep
+    the other input. If `keeps_run_files` is false (for anonymous callers), only the names of input
+    files are kept. Raises TooLarge, Malformed.
     """
     if _FORM not in request:
         is_multipart = request.content_type == MULTIPART and request.method == "POST"
@@ -92,18 +92,18 @@ async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form
 
 
 def brings_files(request: web.Request) -> bool:
-    """Whether the files of the form are for a run: then they may be large, and take their time."""
+    """Return whether the form may contain input files, which can be large and slow."""
     return starts_run(request) and request.content_type == MULTIPART
 
 
 def starts_run(request: web.Request) -> bool:
-    """Whether the form says how a run is to be."""
+    """Return whether the request's route starts a run."""
     resource = request.match_info.route.resource
     return resource is not None and resource.canonical in _STARTS_RUN
 
 
 def files_of(form: Form, prefix: str = "") -> dict[str, GivenFile]:
-    """Return the files for a run by the names of their fields, which begin so."""
+    """Return the input files whose field name starts with `prefix`, by the rest of the name."""
     return {
         name.removeprefix(prefix): GivenFile(file_name(value.filename), pieces_of(value.file))
         for name, value in form.items()
@@ -112,7 +112,7 @@ def files_of(form: Form, prefix: str = "") -> dict[str, GivenFile]:
 
 
 async def pieces_of(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
-    """Yield what is in a file."""
+    """Yield the content of a file in chunks, from the start."""
     await asyncio.to_thread(file.seek, 0)
     while piece := await asyncio.to_thread(file.read, 4 * _CHUNK_BYTES):
         yield piece
@@ -121,10 +121,10 @@ async def pieces_of(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
 async def store(
     request: web.Request, read: Callable[[], Awaitable[bytes]], room: int = BYTES_MAX
 ) -> tuple[IO[bytes], int]:
-    """Write what `read` gives to a file without a name; returns it and its size.
+    """Copy the data from `read` to a temporary file, and return the file and its size.
 
-    It is there until the request is answered.
-    Raises TooLarge, Malformed when nothing more comes, StoreError when there is no room on this node.
+    The file exists until the request ends. Raises TooLarge, Malformed if the upload stalls, and
+    StoreError if this node cannot write the file.
     """
     size = 0
     if request.content_type != MULTIPART and (request.content_length or 0) > room:
@@ -162,7 +162,7 @@ def _check_received(request: web.Request) -> None:
 
 
 def drop_stored(request: web.Request) -> None:
-    """Close the files that came with a request, which ends them."""
+    """Close the request's temporary files, which deletes them."""
     for file in request.get(_STORED, ()):
         file.close()
 
@@ -200,7 +200,7 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
             if part.filename:
                 file_room -= len(data)
                 fields.add(part.name, Upload(part.filename, size, data))
-            elif not is_file:  # a field for a file has an empty name when none was chosen
+            elif not is_file:  # an empty file input has an empty filename
                 if size > text_room:
                     raise TooLarge("the text in the form is larger than 2 MiB")
                 text_room -= size
@@ -212,7 +212,7 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
 
 
 async def _read(request: web.Request, part: BodyPartReader, at_most: int) -> tuple[bytes, int]:
-    """Return what a part holds, nothing if that is more than `at_most` bytes, and its size."""
+    """Return the content of a part (empty if larger than `at_most` bytes) and its size."""
     data, size = bytearray(), 0
     while chunk := await part.read_chunk(_CHUNK_BYTES):
         size += len(chunk)

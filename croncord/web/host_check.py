@@ -1,8 +1,4 @@
-"""Whether a request was meant for us: the `Host` it names and the `Origin` it comes from.
-
-A foreign page can make a browser send requests here, even under a name that it made point to this
-machine (DNS rebinding). Neither gets past these two checks.
-"""
+"""Checks of the `Host` and `Origin` headers against cross-site requests and DNS rebinding."""
 
 import ipaddress
 import socket
@@ -20,7 +16,8 @@ from croncord.web.request_origin import visit_of
 
 _OWN_SITE = frozenset({"same-origin", "none"})
 _THROUGH_FORWARDERS = frozenset({"/internal/v1/join", "/internal/v1/worker"})
-"""Workers may call these under any name. Each request proves a credential that no browser has."""
+"""Workers may call these under any host name. Each request needs a credential that no browser
+has."""
 
 
 class Misdirected(CronCordError):
@@ -34,7 +31,7 @@ class Misdirected(CronCordError):
 
 
 def check_host(request: web.Request) -> None:
-    """Raise Misdirected for an unknown Host, Malformed for none."""
+    """Raise Misdirected for an unknown Host header, and Malformed for a missing one."""
     header = request.headers.getall("Host", [])
     if len(header) != 1:
         raise Malformed("the request must have exactly one Host header")
@@ -42,7 +39,7 @@ def check_host(request: web.Request) -> None:
     name = _split(visit.host)[0]
     if visit.is_public or request.path in _THROUGH_FORWARDERS:
         return
-    # The cheap ones first: other nodes ask very often, most of them by an address.
+    # Cheap checks first: other nodes send many requests, mostly by IP address.
     if _is_loopback(name) or name == _local_address(request) or name in allowed_hosts(request):
         return
     raise Misdirected(
@@ -53,7 +50,7 @@ def check_host(request: web.Request) -> None:
 
 
 def check_origin(request: web.Request) -> None:
-    """Raise Forbidden when another site's page made the browser send this."""
+    """Raise Forbidden for a cross-origin request."""
     origin = request.headers.get("Origin")
     visit = visit_of(request)
     if origin is not None and origin != visit.origin and not _is_own(origin, visit.host):
@@ -68,7 +65,7 @@ def check_origin(request: web.Request) -> None:
 
 
 def is_own_machine(request: web.Request) -> bool:
-    """Whether the request names the machine by a name that every machine has."""
+    """Return whether the requested host is `localhost` or a loopback address."""
     try:
         name = _split(visit_of(request).host)[0]
     except Malformed:
@@ -77,7 +74,7 @@ def is_own_machine(request: web.Request) -> bool:
 
 
 def allowed_hosts(request: web.Request) -> set[str]:
-    """Return the names by which this node is known, in lower case."""
+    """Return the host names that this node accepts, in lower case."""
     nodes = request.app[SERVICES].replica.state.nodes.values()
     advertised = {(urlsplit(node.http).hostname or "").lower() for node in nodes if node.http}
     own = socket.gethostname().lower()
@@ -97,7 +94,7 @@ def _is_own(origin: str, host: str) -> bool:
 
 
 def _split(host: str) -> tuple[str, int]:
-    """Return name and port of a Host header; 0 for no port."""
+    """Return the name and port of a Host header. The port is 0 if omitted."""
     found = host_and_port(host)
     if found is None:
         raise Malformed(f"{host[:128]!r} is not a valid Host header")
@@ -115,7 +112,7 @@ def _is_loopback(name: str) -> bool:
 
 
 def _local_address(request: web.Request) -> str | None:
-    """Return the address the connection came in on: nobody can rebind a number."""
+    """Return the connection's local IP address, which DNS rebinding cannot affect."""
     transport = request.transport
     name = transport.get_extra_info("sockname") if transport is not None else None
     return str(name[0]).lower() if isinstance(name, tuple) else None

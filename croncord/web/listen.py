@@ -1,4 +1,4 @@
-"""Serving the application on an address."""
+"""The HTTP listener and its connection limit."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -15,17 +15,17 @@ from croncord.web.request_origin import take_requests_as_sent
 from croncord.web.tls_listener import BACKLOG, TlsDoor
 
 GUESTS_MAX: Final = 512
-"""Connections held at once. Half of the descriptors that a process has by default: scripts, files
-and other nodes need some too."""
+"""Connection limit. Half of the default file descriptor limit, because scripts, files and other
+nodes need descriptors too."""
 IDLE_SECONDS: Final = 60.0
-"""How long a connection may take for a whole head of a request, the first one too."""
+"""Timeout for receiving complete request headers, also for the first request."""
 
 _lasting: set[RequestHandler] = set()
 
 
 @contextmanager
 def lasting(request: web.Request) -> Iterator[None]:
-    """Have a connection make no room for others meanwhile, nor count among them."""
+    """Exempt the request's connection from the connection limit and from eviction."""
     guest = request.protocol
     _lasting.add(guest)
     try:
@@ -35,9 +35,9 @@ def lasting(request: web.Request) -> Iterator[None]:
 
 
 class Guests:
-    """Called for each connection; past the limit the one that has been there longest is let go.
+    """Protocol factory that closes the oldest connection when the limit is reached.
 
-    One that waits for a request goes at once, one that is being answered when it has its answer.
+    An idle connection is closed immediately, and a busy one after its response.
     """
 
     def __init__(self, server: web.Server, *, at_most: int = GUESTS_MAX) -> None:
@@ -46,7 +46,6 @@ class Guests:
         self._leaving: dict[RequestHandler, asyncio.Task[None]] = {}
 
     def __call__(self) -> RequestHandler:
-        """Return the protocol of a new connection."""
         held = [each for each in self._server.connections if each not in _lasting]
         if len(held) >= self._at_most:
             oldest = next((each for each in held if each not in self._leaving), None)
@@ -62,7 +61,7 @@ class Guests:
 
 
 CLOSE_SECONDS: Final = 2.0
-"""How long requests under way may take when the node stops."""
+"""Grace period for in-flight requests at shutdown."""
 
 
 async def listen(
@@ -74,10 +73,10 @@ async def listen(
     guests_max: int = GUESTS_MAX,
     idle_seconds: float = IDLE_SECONDS,
 ) -> Callable[[], Awaitable[None]]:
-    """Serve the application from now on; returns how to stop. Raises ConfigError.
+    """Start serving the application and return a function that stops it.
 
-    At most `guests_max` connections are held; one that has not sent a whole head of a request
-    within `idle_seconds` is let go.
+    At most `guests_max` connections stay open. A connection that does not send complete request
+    headers within `idle_seconds` is closed. Raises ConfigError.
     """
     runner = web.AppRunner(
         app, access_log=None, shutdown_timeout=CLOSE_SECONDS, keepalive_timeout=idle_seconds
@@ -103,7 +102,7 @@ async def listen(
 async def _open(
     guests: Guests, host: str, port: int, tls: NodeTls | None
 ) -> Callable[[], Awaitable[None]]:
-    """Accept connections; returns how to accept no more. Raises OSError."""
+    """Start accepting connections and return a function that stops it. Raises OSError."""
     if tls is not None:
         door = TlsDoor(guests, tls)
         await door.open(host, port)

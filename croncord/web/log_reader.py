@@ -1,4 +1,4 @@
-"""The output of an attempt as a door reads it: waiting for it to begin, through to its end."""
+"""Reading and following the logs of an attempt, for the API and the web UI."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -14,15 +14,15 @@ from croncord.service.runs.service import open_log
 from croncord.service.schemas import Json
 
 LOOK_AGAIN_SECONDS = 1.0
-"""How often a follower looks when no event tells it to."""
+"""Polling interval for following logs when no event arrives."""
 BEGIN_SECONDS = 0.1
-"""How often it looks for the output of a run that was claimed a moment ago."""
+"""Polling interval for the logs of a run that was just claimed."""
 
 Stream = Literal["stdout", "stderr"]
 
 
 class Output:
-    """One attempt of one run, found by `find`."""
+    """The logs of one attempt of a run. Create it with `find`."""
 
     def __init__(
         self,
@@ -47,31 +47,31 @@ class Output:
         stream: Stream | None = None,
         stale: bool = False,
     ) -> "Output":
-        """Find the attempt, the last one if none is named. Raises NotFound."""
+        """Look up an attempt, by default the latest. Raises NotFound."""
         found = await services.runs.log(caller, run_id, attempt=attempt, stale=stale)
         return cls(services, caller, found, stream)
 
     def check(self) -> None:
-        """Raise NotFound when the caller may not see the run's job any more."""
+        """Raise NotFound if the caller may no longer see the run's job."""
         self._services.runs.check_reach(self._caller, self.run["id"], self.run["job_id"])
 
     @property
     def is_open(self) -> bool:
-        """Whether more may come."""
+        """Whether the logs may still grow."""
         return open_log(self.run, self.key)
 
     @property
     def is_complete(self) -> bool:
-        """Whether all of it was stored and sealed."""
+        """Whether the logs are completely stored and finalized."""
         return not self.is_open and bool(self.run["log"]["complete"])
 
     @property
     def truncated_bytes(self) -> int:
-        """How much was left out because of the job's limit."""
+        """Number of bytes dropped because of the job's log size limit."""
         return int(self.run["log"]["truncated_bytes"])
 
     async def size(self) -> int:
-        """Return the bytes that reading from the start would give now."""
+        """Return the current size of the selected stream in bytes."""
         if self._stream is None and self.is_complete:
             return int(self.run["log"]["bytes"])
         total = 0
@@ -81,7 +81,7 @@ class Output:
         return total
 
     async def tail_offset(self, lines: int) -> int:
-        """Return the offset from which about that many last lines follow; 0 when there are none."""
+        """Return the offset of approximately the last `lines` lines, or 0 without logs."""
         try:
             return await self._services.logs.tail_offset(self.key, lines, holders=self._holders)
         except NotFound:
@@ -90,10 +90,10 @@ class Output:
     async def chunks(
         self, offset: int = 0, *, follow: bool = False, system: bool = False
     ) -> AsyncGenerator[LogChunk, None]:
-        """Yield what the process wrote; with `follow` until the run has ended.
+        """Yield the logs, with `follow` until the run ends.
 
-        `system` adds the remarks about what was left out. Raises NotFound when there should be
-        output and nobody has it, Unreachable, StoreError, Invalid for a wrong offset.
+        `system` includes the notes about truncated logs. Raises NotFound if logs should exist but
+        no node has them, Invalid for a bad offset, Unreachable, StoreError.
         """
         if follow and self.is_open:
             async with aclosing(self._followed(offset, system=system)) as chunks:
@@ -130,18 +130,18 @@ class Output:
                     except NotFound:
                         patience = BEGIN_SECONDS
                     except Unreachable:
-                        pass  # its node is away: the run ends as lost, or the node comes back
+                        pass  # the node either returns, or the run ends as lost
                 await self._look_again(changed, patience)
         finally:
             stop()
 
     async def _look_again(self, changed: asyncio.Event, patience: float) -> None:
-        """Wait for an event about the run, not longer than `patience` seconds, and read it anew."""
+        """Wait at most `patience` seconds for an event about the run, then reload the run."""
         try:
             async with asyncio.timeout(patience):
                 await changed.wait()
         except TimeoutError:
-            pass  # nothing told us; the run is read anew all the same
+            pass  # reload even without an event
         self.key, self._holders, self.run = await self._services.runs.log(
             self._caller, self.key.run_id, attempt=self.key.attempt, stale=True
         )
@@ -168,7 +168,6 @@ async def _close(source: AsyncIterator[LogChunk]) -> None:
 async def without_first_lines(
     chunks: AsyncGenerator[LogChunk, None], lines: int
 ) -> AsyncGenerator[LogChunk, None]:
-    """Leave out that many lines at the beginning."""
     async with aclosing(chunks):
         async for chunk in chunks:
             data = chunk.data
@@ -180,7 +179,7 @@ async def without_first_lines(
 
 
 async def count_lines(chunks: AsyncGenerator[LogChunk, None]) -> int:
-    """Count the lines; an unfinished one at the end counts too."""
+    """Count the lines, including an unterminated last line."""
     lines, last = 0, b"\n"
     async with aclosing(chunks):
         async for chunk in chunks:

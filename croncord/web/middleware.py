@@ -1,4 +1,4 @@
-"""What every request passes: note and log, errors, host and origin, who asks; and every header."""
+"""Middleware for logging, errors, host and origin checks, authentication and headers."""
 
 import asyncio
 import contextlib
@@ -27,7 +27,7 @@ _log = logging.getLogger(__name__)
 _NOTE: web.RequestKey[ReadNote] = web.RequestKey("read_note", ReadNote)
 _DENIED = frozenset({401, 403, 429})
 _QUIET = ("/healthz", "/readyz", "/metrics", "/static/", "/internal/")
-"""Asked every second or so by machines: logged only when somebody debugs."""
+"""Paths that machines poll frequently. Successful requests are logged at debug level."""
 
 CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; worker-src 'self'; style-src 'self'; img-src 'self'; "
@@ -52,7 +52,7 @@ _BY_STATUS = {
 
 
 def observe(count: RequestCounter) -> Middleware:
-    """Log each request without its query, which may hold a secret, and count it."""
+    """Count and log each request. The query is not logged, because it may hold a secret."""
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -70,7 +70,7 @@ def observe(count: RequestCounter) -> Middleware:
         except web.HTTPException as error:  # a redirect is raised, not returned
             status = error.status
             raise
-        except asyncio.CancelledError:  # this node stops
+        except asyncio.CancelledError:  # the node is shutting down
             status = stream_ended(request) or 503
             raise
         else:
@@ -96,7 +96,7 @@ def observe(count: RequestCounter) -> Middleware:
 
 
 def _tell_denied(request: web.Request, status: int) -> None:
-    """Note who was refused what: attempts are no changes, so the audit trail does not have them."""
+    """Log a denied request. It changes nothing, so the audit log does not record it."""
     by, address = auth.caller_name(request), auth.address_of(request)
     path = path_for_logs(request.rel_url.raw_path, status)
     _log.warning(
@@ -111,7 +111,7 @@ def _tell_denied(request: web.Request, status: int) -> None:
 
 
 def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
-    """Turn what is raised into an answer."""
+    """Return a middleware that converts exceptions to error responses."""
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -123,7 +123,7 @@ def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
             return await errors.answer(request, error, error_page)
         except Exception as error:  # noqa: BLE001  # the fallback: a 500 with a number, logged
             if isinstance(error, ConnectionError) and has_left(request):
-                return web.Response(status=400)  # nobody is left to read it; it is counted
+                return web.Response(status=400)  # the client is gone; only for the metrics
             return await errors.answer(request, error, error_page)
 
     return middleware
@@ -131,7 +131,7 @@ def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
 
 @web.middleware
 async def check_site(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Refuse what was not meant for this node. Health checks come from anywhere and tell nothing."""
+    """Check `Host` and `Origin`. Health checks are exempt: they reveal nothing sensitive."""
     if request.path not in {"/healthz", "/readyz"}:
         check_host(request)
         check_origin(request)
@@ -140,9 +140,9 @@ async def check_site(request: web.Request, handler: Handler) -> web.StreamRespon
 
 @web.middleware
 async def take_form(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Have a form come in as a whole before anything looks at it; one that drips is refused.
+    """Read the whole form before the handler runs, and reject one that arrives too slowly.
 
-    A form with files for a run is read only after the caller's permissions are checked. An anonymous
+    A form with input files is read only after the caller's permissions are checked. An anonymous
     caller's form has a low limit, and is read here only for a public page.
     """
     is_form = request.content_type in auth.FORMS and not is_api(request.path)
@@ -165,7 +165,7 @@ async def take_form(request: web.Request, handler: Handler) -> web.StreamRespons
 
 @web.middleware
 async def check_caller(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Find out who asks; only public addresses are answered to nobody."""
+    """Authenticate the caller. Only public paths allow anonymous requests."""
     if request.path.startswith("/internal/"):
         return await handler(request)
     if is_public(request.path):
@@ -183,7 +183,7 @@ async def check_caller(request: web.Request, handler: Handler) -> web.StreamResp
 
 
 async def set_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Add what every answer carries: who answered, how fresh it is, what browsers must not do."""
+    """Add the security, node and staleness headers to a response."""
     for name, value in (_SECURITY | _BY_STATUS.get(response.status, {})).items():
         response.headers.setdefault(name, value)
     if request.app[SITE].tls and not is_own_machine(request):
@@ -199,5 +199,5 @@ async def set_headers(request: web.Request, response: web.StreamResponse) -> Non
 
 
 def _header_text(name: str) -> str:
-    """Return a name as a header may carry it."""
+    """Escape the non-ASCII characters of a header value."""
     return name.encode("ascii", "backslashreplace").decode()

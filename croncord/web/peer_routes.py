@@ -1,7 +1,7 @@
-"""What other nodes may ask of this one, under `/internal/v1`. The caller is `croncord.node.peers.client`.
+"""Internal API for other nodes, under `/internal/v1`. The client is `croncord.node.peers.client`.
 
-Every call is signed with the cluster secret; without one, all are refused. Answers are msgpack.
-A worker's own key opens only the worker endpoint.
+Every request is signed with the cluster secret; a node without a secret rejects them all. Responses
+are msgpack. A worker's own key is valid only for the worker endpoint.
 """
 
 import asyncio
@@ -41,12 +41,11 @@ JOIN_BYTES_MAX: Final = 16 * 1024
 
 
 def join_route() -> web.RouteDef:
-    """Return the route."""
     return web.post(PATH, _join)
 
 
 def cluster_id_route() -> web.RouteDef:
-    """Return the route from which a host that has data learns whether that is this cluster's."""
+    """Return the route that lets a host check whether its data belongs to this cluster."""
     return web.get(PATH, _cluster_id, allow_head=False)
 
 
@@ -63,9 +62,9 @@ async def _join(request: web.Request) -> web.Response:
 PREFIX: Final = "/internal/v1"
 BODY_BYTES_MAX: Final = 64 * 1024
 VITALS_BYTES_MAX: Final = 1024 * 1024
-"""A member's report holds those of the workers that are connected to it."""
+"""A member's status report includes the reports of its connected workers."""
 PAUSE_SECONDS: Final = 5.0
-"""How often a follower of a quiet output is looked after."""
+"""Interval for checking that the client of an idle log stream is still connected."""
 
 _OFFSET_MAX = 1 << 48
 _log = logging.getLogger(__name__)
@@ -93,12 +92,15 @@ def peer_routes(
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerDoor | None = None,
 ) -> list[web.RouteDef]:
-    """Return the routes. `verifier` is None on a node without a cluster secret.
+    """Return the internal routes.
 
-    With `wants_certificate` only callers that showed a certificate of the cluster are answered.
-    `receive_vitals` notes a node's report and returns what is known of everybody; it raises
-    NoLeader on a node that does not lead. `hand_over` gives leadership to another node,
-    `freeze` has this one stand still. `status` tells who leads, as this node knows it.
+    - `verifier` is None on a node without a cluster secret.
+    - `wants_certificate` requires a client certificate from the cluster's CA.
+    - `receive_vitals` stores a node's status report and returns the reports of all nodes. It raises
+      NoLeader unless this node is the leader.
+    - `hand_over` transfers leadership to another node.
+    - `freeze` suspends this node for a failover drill.
+    - `status` reports the leader as this node knows it.
     """
     calls = _Calls(
         verifier,
@@ -172,14 +174,14 @@ class _Calls:
         self._receive_vitals = receive_vitals
 
     async def clock(self, request: web.Request) -> web.StreamResponse:
-        """Tell the time, also to a node whose clock is wrong: this is how it learns of it."""
+        """Return the time. The caller's clock is not checked, so it can detect its skew."""
         self._check_caller(request).check_signature(
             request.method, request.raw_path, request.headers
         )
         return _answer(self._clock.read())
 
     async def worker(self, request: web.Request) -> web.StreamResponse:
-        """Speak with a worker as long as it is connected."""
+        """Serve a worker's connection until it closes."""
         if self._workers is None:
             raise NotFound("this node does not accept worker connections")
         if KEY_HEADER in request.headers:
@@ -205,7 +207,7 @@ class _Calls:
         return _answer(self._receive_vitals(vitals))
 
     async def status_of_node(self, request: web.Request) -> web.StreamResponse:
-        """Tell who leads, also to a node whose clock is wrong, or that calls by another address."""
+        """Report the leader, even if the caller's clock is wrong or it uses another URL."""
         self._check_caller(request).check_signature(
             request.method,
             request.raw_path,
@@ -348,9 +350,10 @@ class _Calls:
                     if data:
                         await response.write(data)
                     elif has_left(request):
-                        break  # the reader has gone; without this it would be waited for in vain
+                        break  # otherwise an idle stream never notices the disconnect
         except CronCordError as error:
-            # The status line has gone out. A stream cut short tells the reader to go elsewhere.
+            # The status line was already sent. Aborting the stream makes the client try another
+            # node.
             _log.info("stopped sending the logs of run %s: %s", key.run_id, error)
             if request.transport is not None:
                 request.transport.abort()
@@ -386,7 +389,7 @@ class _Calls:
 
 
 async def with_pauses(stream: AsyncIterator[bytes], seconds: float) -> AsyncGenerator[bytes, None]:
-    """Yield what the stream yields, and nothing, as `b""`, when it is quiet for that long."""
+    """Yield the stream's items, and `b""` whenever it is idle for `seconds`."""
     waiting: asyncio.Future[bytes] | None = None
     try:
         while True:
@@ -411,7 +414,7 @@ async def with_pauses(stream: AsyncIterator[bytes], seconds: float) -> AsyncGene
 
 
 def _certified_names(request: web.Request) -> frozenset[str] | None:
-    """Return whom the caller's certificate stands for, None when it showed none."""
+    """Return the names in the client certificate, or None if there is no certificate."""
     connection = request.transport.get_extra_info("ssl_object") if request.transport else None
     certificate = connection.getpeercert(binary_form=True) if connection else None
     return names_in(certificate) if certificate else None

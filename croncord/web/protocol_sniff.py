@@ -1,4 +1,4 @@
-"""What a connection begins with: TLS from a node, TLS from anybody else, or no TLS. Pure."""
+"""Protocol detection for new connections: TLS from a node, other TLS, or plain text. No I/O."""
 
 from typing import Final, Literal
 
@@ -7,18 +7,18 @@ from croncord.tls.caller import NODE_PROTOCOL
 Greeting = Literal["node", "tls", "plain"]
 
 HELLO_BYTES_MAX: Final = 8 * 1024
-"""A hello is some 500 bytes, 2,000 with keys that withstand quantum computers."""
+"""A ClientHello has about 500 bytes, or 2,000 with post-quantum keys."""
 _HANDSHAKE: Final = 0x16
 _HEADER_BYTES: Final = 5
 _MARK: Final = bytes([len(NODE_PROTOCOL)]) + NODE_PROTOCOL.encode()
-"""How the protocol's name stands in the list of ALPN (RFC 7301)."""
+"""The protocol name as encoded in the ALPN list (RFC 7301)."""
 
 
 def read_greeting(begun: bytes) -> Greeting | None:
-    """Return who calls, None while more of it must come.
+    """Classify a connection by its first bytes, or return None if more are needed.
 
-    The name is looked for anywhere in the hello: who has it there by accident is asked for a
-    certificate, which harms nobody but himself.
+    The protocol name may be anywhere in the ClientHello. A false match is harmless: it only causes
+    that client to be asked for a certificate.
     """
     if not begun:
         return None

@@ -1,9 +1,9 @@
-"""What a list page was asked for: the search box's syntax and addresses that keep it. Pure.
+"""Search syntax and URL helpers for list pages. No I/O.
 
-    backup tag:prod state:failed node:web-1 "two words"
+Example: `backup tag:prod state:failed node:web-1 "two words"`
 
-Words with a known name before a colon are filters, everything else is text to find. The address
-of a page is its state: filters are query parameters, so links and bookmarks work.
+A word with a known name before a colon is a filter; everything else is search text. Filters are
+query parameters, so links and bookmarks preserve the state of a page.
 """
 
 import re
@@ -35,13 +35,12 @@ NODE_FILTERS = ("state", "role")
 
 
 class JobSearch(NamedTuple):
-    """Words to find in the job list, and filters as pairs of name and value."""
+    """Search text for the job list, and filters as (name, value) pairs."""
 
     q: str = ""
     filters: tuple[tuple[str, str], ...] = ()
 
     def values(self, name: str) -> list[str]:
-        """Return the values of one filter."""
         return [value for its_name, value in self.filters if its_name == name]
 
     def arguments(self) -> dict[str, Any]:
@@ -53,7 +52,7 @@ class JobSearch(NamedTuple):
         return {"q": self.q, "paused": next(iter(answers), None), **lists}
 
     def text(self) -> str:
-        """Write it back into the search box."""
+        """Format the search for the search box."""
         terms = (f'{name}:"{it}"' if " " in it else f"{name}:{it}" for name, it in self.filters)
         return " ".join(filter(None, (self.q, *terms)))
 
@@ -67,7 +66,7 @@ class JobSearch(NamedTuple):
 
 
 def parse_search(text: str) -> JobSearch:
-    """Read the search box. Nothing is an error: an unknown name is plain text."""
+    """Parse the search box. Never fails: an unknown filter name is plain text."""
     words: list[str] = []
     filters: list[tuple[str, str]] = []
     for match in _WORD.finditer(text):
@@ -120,7 +119,7 @@ def single_valued(query: Pairs) -> dict[str, str]:
 
 
 def spread(expression: str) -> str:
-    """Let a job's hash choose the minute of `0 3 * * *`; other expressions stay as they are."""
+    """Replace a fixed minute, as in `0 3 * * *`, with `H`. Leave other expressions unchanged."""
     minute, _, rest = expression.strip().partition(" ")
     return f"H {rest}" if minute.isdecimal() and len(rest.split()) == 4 else expression
 
@@ -128,9 +127,9 @@ def spread(expression: str) -> str:
 def address(
     path: str, parameters: Mapping[str, str | Sequence[str]], /, **changes: str | int | None
 ) -> str:
-    """Return the path with those parameters after the changes; empty values are left out.
+    """Build a URL from a path and query parameters, with `changes` applied.
 
-    A parameter that is repeated, or has a list of values, keeps all of them.
+    Empty values are omitted. A repeated or list-valued parameter keeps all its values.
     """
     merged: dict[str, list[str | int | None]] = {}
     for name, value in parameters.items():
@@ -147,12 +146,12 @@ _encoded = lru_cache(maxsize=4096)(urlencode)
 
 @lru_cache(maxsize=4096)
 def job_path(name: str, job_id: str) -> str:
-    """Return the address of a job's page; a job named as one of our own pages goes by its id."""
+    """Return the path of a job's page. Use the ID if the name collides with a built-in page."""
     return f"/jobs/{job_id if name in _TAKEN else quote(name, safe='')}"
 
 
 def local_path(target: str, default: str = "/") -> str:
-    """Return a path of this site to go on to, or the default when it would lead elsewhere."""
+    """Return a redirect target if it is a path on this site, otherwise `default`."""
     if not target.startswith("/") or target.startswith("//"):
         return default
     if any(c in target for c in "\\\r\n\t") or not target.isprintable():

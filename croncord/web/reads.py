@@ -1,4 +1,4 @@
-"""Admission of read requests, so that no number of readers delays a run.
+"""Admission control for read requests, so that read load never delays a run.
 
 Changes, pings, webhooks, health checks and requests from other nodes are never queued here.
 """
@@ -33,7 +33,7 @@ class Overloaded(NotReady):
 
 @web.middleware
 async def limit_reads(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Run a read within the node's budget for reads. Raises Overloaded if it cannot start in time."""
+    """Run a read within the node's read budget. Raises Overloaded if it waits too long."""
     if request.method not in auth.SAFE_METHODS or is_public(request.path):
         return await handler(request)
     budget = request.app[READS]

@@ -1,8 +1,8 @@
-"""How a browser came here: which address it asked, and from where, also through proxies.
+"""Reverse proxy support: the URL that the browser requested and the client's IP address.
 
-Proxies tell that in headers that anybody can write, so they count only from the addresses that the
-setting `trusted_proxies` names. A path of the public address is taken off before anything looks at the
-request, whether the proxy left it there or not, and put before every address of ours in the answer.
+Forwarding headers can be forged, so they are accepted only from `trusted_proxies`. The path prefix
+of the public URL is removed before routing, if the proxy left it in, and is added to every local
+URL in the response.
 """
 
 import ipaddress
@@ -22,25 +22,25 @@ _WHOLE_SITE: Final = re.compile(r"; Path=/(?=;|$)")
 
 
 class Visit(NamedTuple):
-    """The address that a browser asked for."""
+    """The base URL that a browser requested."""
 
     origin: str
     host: str
     is_https: bool
-    """Whether cookies are for HTTPS only."""
+    """Whether cookies are restricted to HTTPS."""
     root: str = ""
-    """The path before each of ours; empty for none."""
+    """Path prefix of all local URLs, or empty."""
     is_public: bool = False
-    """Whether it is the address that all nodes share."""
+    """Whether this is the cluster's public URL."""
 
     @property
     def url(self) -> str:
-        """Where our own paths begin."""
+        """The origin with the path prefix."""
         return self.origin + self.root
 
 
 class Told(NamedTuple):
-    """What trusted proxies say of a request."""
+    """Client IP address, host and scheme as reported by trusted proxies."""
 
     address: str
     host: str
@@ -51,7 +51,6 @@ _VISIT: web.RequestKey[Visit] = web.RequestKey("visit", Visit)
 
 
 def visit_of(request: web.Request) -> Visit:
-    """Return how the browser came here."""
     found: Visit | None = request.get(_VISIT)
     if found is not None:
         return found
@@ -60,14 +59,14 @@ def visit_of(request: web.Request) -> Visit:
 
 
 def site_of(request: web.Request) -> str:
-    """Return where our own paths begin for programs elsewhere: the public address, if there is one."""
+    """Return the base URL for external clients: the public URL if set, else the requested one."""
     rule = request.app[SERVICES].replica.state.notify_rule
     reached_at = rule.reached_at or request.app[SITE].public_url
     return reached_at.rstrip("/") if public_address(reached_at) else visit_of(request).url
 
 
 def take_requests_as_sent(server: web.Server, app: web.Application) -> None:
-    """Have the server's requests carry the person's address and our own path, and know their visit."""
+    """Apply `as_sent` to every request that the server creates."""
     make = server.request_factory
 
     def request_as_sent(*parts: Any) -> web.BaseRequest:
@@ -83,7 +82,7 @@ def take_requests_as_sent(server: web.Server, app: web.Application) -> None:
 def as_sent(
     request: web.Request, public: PublicAddress | None, trusted: Sequence[Network], *, is_tls: bool
 ) -> web.Request:
-    """Return the request as it was before proxies passed it on."""
+    """Return the request with the client's IP address, its `Visit` and no path prefix."""
     told = told_by_proxies(request, trusted) if trusted else None
     if told is None and public is None:
         return request
@@ -97,7 +96,7 @@ def as_sent(
             path=own_path, query_string=url.raw_query_string, encoded=True
         )
     if public and told and not told.host:
-        host = public.host  # the header has the proxy's own name for us
+        host = public.host  # the Host header has the proxy's internal name for this node
     if public and public.is_at(host, with_port=told is None):
         visit = Visit(public.origin, host, public.scheme == "https", public.path, is_public=True)
     else:
@@ -114,10 +113,10 @@ def _is_below(root: str, path: str) -> bool:
 
 
 def told_by_proxies(request: web.BaseRequest, trusted: Sequence[Network]) -> Told | None:
-    """Return what trusted proxies say; None when the request did not come through one.
+    """Parse the forwarding headers. Return None unless a trusted proxy sent them.
 
-    The person is the last one in line whom we do not know as a proxy. Where the two kinds of headers
-    name different people one of them was made up, and only the proxy is sure.
+    The client is the last address in the chain that is not a trusted proxy. If `Forwarded` and
+    `X-Forwarded-For` disagree, one of them is forged, and the proxy's own address is used.
     """
     neighbour = request.remote or ""
     headers = request.headers
@@ -157,7 +156,7 @@ def _person(line: Sequence[str], neighbour: str, trusted: Sequence[Network]) -> 
 
 
 def _address(text: str) -> str:
-    """Return the address of `192.0.2.1:4711` or `[2001:db8::1]:4711`; empty for what is none."""
+    """Return the IP address in `192.0.2.1:4711` or `[2001:db8::1]:4711`, or empty if invalid."""
     bare = text.partition("]")[0].removeprefix("[") if "[" in text else text
     if bare.count(":") == 1:
         bare = bare.partition(":")[0]
@@ -174,7 +173,7 @@ def _is_trusted(address: str, trusted: Sequence[Network]) -> bool:
 
 
 def lead_back(visit: Visit, headers: CIMultiDict[str]) -> None:
-    """Have redirects and cookies lead to the address that the browser asked."""
+    """Add the path prefix to redirects and cookie paths."""
     if not visit.root:
         return
     location = headers.get("Location", "")

@@ -1,6 +1,6 @@
-"""Routes whose variable parts may be any name, also one with braces, which aiohttp leaves out.
+"""Route patterns whose variables accept braces, which aiohttp excludes by default.
 
-A part called `path` takes slashes too.
+A variable named `path` also accepts slashes.
 """
 
 import re
@@ -13,7 +13,7 @@ _PATTERNS = {"path": r"[\s\S]+"}
 
 
 def with_any_names(routes: Iterable[web.AbstractRouteDef]) -> list[web.AbstractRouteDef]:
-    """Return the routes, with each `{part}` standing for everything up to the next slash."""
+    """Return the routes with each `{part}` matching everything up to the next slash."""
     return [
         web.RouteDef(route.method, _PART.sub(_any_name, route.path), route.handler, route.kwargs)
         if isinstance(route, web.RouteDef)

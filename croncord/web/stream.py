@@ -1,8 +1,8 @@
-"""Answers without an end: server-sent events, and raw bytes while they come.
+"""Streaming responses: server-sent events and raw bytes.
 
-A reader that takes nothing for 30 seconds is cut off; it may come back and go on where it was.
-Before each piece, and each 15 seconds, it is looked at again whether the caller may read it.
-Streams end when the application shuts down.
+A client that reads nothing for 30 seconds is disconnected; it can reconnect and resume. The
+caller's permissions are checked again before each chunk and every 15 seconds. Streams end when the
+application shuts down.
 """
 
 import asyncio
@@ -23,13 +23,13 @@ SLOW_SECONDS = 30.0
 _BUFFER_BYTES = 64 * 1024
 _PING = b": ping\n\n"
 _AT_ONCE = {"X-Accel-Buffering": "no"}
-"""Proxies that know it pass each piece on as it comes."""
+"""Disables response buffering in proxies that support this header."""
 _log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
 _STREAMS: web.AppKey[dict[asyncio.Task[Any], int]] = web.AppKey("streams", dict)
-"""Which tasks are sending one, and the status that it began with."""
+"""The tasks that are streaming a response, each with its HTTP status."""
 
 
 class Event(NamedTuple):
@@ -40,7 +40,7 @@ class Event(NamedTuple):
     id: str = ""
 
     def encode(self) -> bytes:
-        """Return the event as it is sent."""
+        """Return the event in wire format."""
         lines = [f"event: {self.kind}"] if self.kind else []
         lines += [f"id: {self.id}"] if self.id else []
         lines += [f"data: {line}" for line in self.data.split("\n")]
@@ -48,16 +48,16 @@ class Event(NamedTuple):
 
 
 def _nothing() -> None:
-    """Look at nothing more."""
+    """Do nothing (the default `check`)."""
 
 
 async def send_events(
     request: web.Request, events: AsyncIterator[Event], *, check: Callable[[], None] = _nothing
 ) -> web.StreamResponse:
-    """Answer with events as they come, and a comment every 15 s so that nobody thinks it is dead.
+    """Stream server-sent events, with a keep-alive comment every 15 seconds.
 
-    An error ends the stream with an event `problem`; `check` raises one when the caller may not read
-    on, besides what is looked at for all streams.
+    An error ends the stream with a `problem` event. `check` is an additional permission check that
+    raises if the caller may no longer read.
     """
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream; charset=utf-8"})
     response.headers.update(_AT_ONCE)
@@ -84,9 +84,9 @@ async def send_bytes(
     *,
     check: Callable[[], None] = _nothing,
 ) -> web.StreamResponse:
-    """Answer with bytes as they come. When they break off the connection is broken too.
+    """Stream bytes. On an error, abort the connection so that the client sees the truncation.
 
-    So a reader can tell a whole answer from a part of one. `check` as with events.
+    `check` works as in `send_events`.
     """
     response.headers.update(_AT_ONCE)
     await response.prepare(request)
@@ -107,7 +107,7 @@ async def send_bytes(
 async def with_pings(
     source: AsyncIterator[T], seconds: float
 ) -> AsyncIterator[AsyncIterator[T | None]]:
-    """Iterate over the source, with None whenever nothing came for that long."""
+    """Iterate over the source, yielding None whenever it is idle for `seconds`."""
     pending: asyncio.Future[T] | None = None
 
     async def items() -> AsyncGenerator[T | None, None]:
@@ -139,9 +139,9 @@ async def with_pings(
 
 
 def end_streams_on_shutdown(app: web.Application) -> None:
-    """Have answers that are still being written end when the application shuts down.
+    """Cancel streaming responses when the application shuts down.
 
-    Any handler's stream counts, from the moment it sends its headers.
+    This covers the streams of all handlers, from the moment they send their headers.
     """
     streams: dict[asyncio.Task[Any], int] = {}
     app[_STREAMS] = streams
@@ -160,9 +160,9 @@ def end_streams_on_shutdown(app: web.Application) -> None:
 
 
 def stream_ended(request: web.Request) -> int | None:
-    """Forget the stream of a request that is done: its connection may serve another one.
+    """Unregister a finished request's stream, because its connection may be reused.
 
-    Returns the status that it began with, None if the answer was no stream.
+    Returns the HTTP status of the stream, or None if the response was not a stream.
     """
     task = asyncio.current_task()
     return request.app[_STREAMS].pop(task, None) if task is not None else None
@@ -170,14 +170,14 @@ def stream_ended(request: web.Request) -> int | None:
 
 @contextmanager
 def _ended_by_reader(request: web.Request, response: web.StreamResponse) -> Iterator[None]:
-    """End quietly when the reader went away or takes nothing."""
+    """Close the connection silently if the client disconnects or stops reading."""
     try:
         yield
     except (ConnectionError, TimeoutError):
         response.force_close()
         _cut_off(request)
     except BaseException:
-        # Headers are sent: all that can still be said is that this is not the end.
+        # The headers were sent, so aborting is the only way to signal an incomplete response.
         _cut_off(request)
         raise
 

@@ -1,7 +1,7 @@
-"""The web address of a node with a certificate: looks at how a connection begins, then serves it.
+"""TLS listener that detects the protocol of each connection before serving it.
 
-Nothing is set up for a stranger before its first bytes are there, and whoever does not finish the
-handshake in time is let go. Without TLS a caller is told to use it, or served where that is allowed.
+No TLS or HTTP state is allocated until the first bytes arrive, and a handshake that times out is
+closed. A plain HTTP client gets an error that asks for HTTPS, unless TLS is optional.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from croncord.web.protocol_sniff import HELLO_BYTES_MAX, Greeting, read_greeting
 
 HANDSHAKE_SECONDS: Final = 5.0
 HANDSHAKES_MAX: Final = 256
-"""With more than that under way, the one that has waited longest is let go."""
+"""Limit for pending handshakes. Beyond it, the oldest is closed."""
 _GOODBYE_SECONDS: Final = 1.0
 _LOOK_AGAIN_SECONDS: Final = 0.02
 _REST_SECONDS: Final = 0.2
@@ -43,7 +43,7 @@ class TlsDoor:
         self._listeners: list[socket.socket] = []
         self._accepting: set[asyncio.Task[None]] = set()
         self._greeted: dict[asyncio.Task[None], None] = {}
-        """Connections under way, the longest waiting first."""
+        """Pending handshakes, oldest first."""
 
     async def open(self, host: str, port: int) -> None:
         """Listen on every address of the host. Raises OSError."""
@@ -62,7 +62,7 @@ class TlsDoor:
             self._accepting.add(asyncio.create_task(self._accept(listener)))
 
     async def close(self) -> None:
-        """Stop listening; connections that are served go on."""
+        """Stop listening. Established connections stay open."""
         ending = {*self._accepting, *self._greeted}
         for task in ending:
             task.cancel()
@@ -77,7 +77,7 @@ class TlsDoor:
             try:
                 sock, _address = await loop.sock_accept(listener)
             except OSError:
-                # Out of descriptors, or the caller has gone: rest instead of spinning.
+                # Out of file descriptors, or the client disconnected. Avoid a busy loop.
                 await asyncio.sleep(_REST_SECONDS)
                 continue
             if len(self._greeted) >= HANDSHAKES_MAX:
@@ -87,7 +87,7 @@ class TlsDoor:
             task = asyncio.create_task(self._greet(sock))
             self._greeted[task] = None
             task.add_done_callback(lambda done: self._greeted.pop(done, None))
-            await asyncio.sleep(0)  # a connection that waits is taken at once, without a turn
+            await asyncio.sleep(0)  # sock_accept does not yield if a connection is waiting
 
     async def _greet(self, sock: socket.socket) -> None:
         handed_over = False
@@ -99,7 +99,7 @@ class TlsDoor:
                 elif greeting is not None:
                     handed_over = True
                     await self._serve(sock, greeting)
-        except OSError as error:  # also TimeoutError, and what OpenSSL has against the caller
+        except OSError as error:  # includes TimeoutError and TLS errors
             _log.debug("could not establish a connection: %s", error)
         finally:
             if not handed_over:
@@ -121,7 +121,7 @@ class TlsDoor:
 
 
 async def _first_bytes(sock: socket.socket) -> Greeting | None:
-    """Look at what came without taking it; None when the caller has gone."""
+    """Peek at the first bytes and classify them. Return None if the client disconnected."""
     sock.setblocking(False)
     while True:
         await _readable(sock)
@@ -134,7 +134,7 @@ async def _first_bytes(sock: socket.socket) -> Greeting | None:
         greeting = read_greeting(begun)
         if greeting is not None:
             return greeting
-        await asyncio.sleep(_LOOK_AGAIN_SECONDS)  # it stays readable: looking is not taking
+        await asyncio.sleep(_LOOK_AGAIN_SECONDS)  # peeking leaves the socket readable
 
 
 async def _readable(sock: socket.socket) -> None:
@@ -148,14 +148,14 @@ async def _readable(sock: socket.socket) -> None:
 
 
 async def _refuse(sock: socket.socket) -> None:
-    """Say what to do, then wait a moment for the caller to have read it."""
+    """Ask a plain HTTP client to use HTTPS, and give it time to read the response."""
     loop = asyncio.get_running_loop()
     if not sock.recv(1, socket.MSG_PEEK).isalpha():
-        return  # it speaks no HTTP
+        return  # not HTTP
     await loop.sock_sendall(sock, _REFUSAL)
     sock.shutdown(socket.SHUT_WR)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_GOODBYE_SECONDS):
-            # Closing with bytes unread would reset the connection and lose the answer.
+            # Closing with unread bytes would reset the connection and lose the response.
             while await loop.sock_recv(sock, HELLO_BYTES_MAX):
                 pass

@@ -1,4 +1,4 @@
-"""The member's end of a worker's connection; see `croncord.protocol.worker`.
+"""The member's end of a worker connection. See `croncord.protocol.worker` for the protocol.
 
 The worker's end is `croncord.node.worker.member_link`.
 """
@@ -41,9 +41,9 @@ from croncord.web.auth import address_of
 from croncord.web.listen import lasting
 
 SILENT_SECONDS: Final = 20.0
-"""A worker says something every few seconds; after so long without a word it is gone."""
+"""Idle timeout. A live worker sends a message every few seconds."""
 ASKED_MAX: Final = 256
-"""So many of its questions are answered at a time."""
+"""Limit for concurrent requests from one worker."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_asked = msgspec.msgpack.Decoder(Asked).decode
@@ -51,13 +51,13 @@ _log = logging.getLogger(__name__)
 
 
 class WorkerDoor:
-    """Serves the connections of workers."""
+    """Authenticates and serves worker connections."""
 
     def __init__(self, desk: WorkerDesk) -> None:
         self._desk = desk
 
     async def serve_with_key(self, request: web.Request) -> web.StreamResponse:
-        """Serve a worker that names its own key. Raises Unauthenticated, Malformed, NotReady."""
+        """Serve a worker that uses its own key. Raises Unauthenticated, Malformed, NotReady."""
         words = request.headers[KEY_HEADER].split(" ")
         if len(words) != len(KeyClaim._fields):
             raise Malformed(f"invalid {KEY_HEADER} header")
@@ -86,7 +86,10 @@ class WorkerDoor:
     async def serve_with_secret(
         self, request: web.Request, certified: frozenset[str] | None
     ) -> web.StreamResponse:
-        """Serve a worker that signed with the cluster secret. Its certificate has these names."""
+        """Serve a worker that signed with the cluster secret.
+
+        `certified` has the names in its client certificate, if it presented one.
+        """
         return await self._serve(request, self._desk.cluster_secrets, "", certified)
 
     async def _serve(
@@ -132,7 +135,7 @@ class WorkerDoor:
 
 
 class _Connection:
-    """Reads and writes sealed messages."""
+    """Reads and writes the signed messages of one worker connection."""
 
     def __init__(
         self, request: web.Request, response: web.StreamResponse, nonce: str, bytes_max: int
@@ -146,7 +149,10 @@ class _Connection:
         self._outgoing: Seal | None = None
 
     async def first(self, credentials: Sequence[bytes]) -> tuple[bytes, Asked]:
-        """Return the first message and the credential that signed it, and continue with that."""
+        """Return the credential that signed the first message, and the message.
+
+        The connection uses that credential from then on.
+        """
         code, body = await self._read()
         for secret in credentials:
             self._incoming = Seal(secret, **self._nonces, of="worker")
@@ -165,19 +171,19 @@ class _Connection:
             return await content.readexactly(CODE_BYTES), await content.readexactly(length)
 
     async def refuse(self, error: CronCordError) -> None:
-        """Say why the connection ends, if it got as far as that."""
+        """Send the reason for closing, if the worker's first message was authenticated."""
         if self._outgoing is not None:
             with suppress(OSError):
                 await self.tell(Answer(number=1, failure=failure_of(error)))
 
     async def tell(self, message: Told) -> None:
-        """Send a message, whole and in its turn."""
+        """Send a message. Concurrent sends are serialized."""
         assert self._outgoing is not None, "the first message was read"
         async with self._writing:
             await self._response.write(self._outgoing.wrap(_encode(message)))
 
     async def serve(self, worker: ConnectedWorker) -> None:
-        """Answer questions and pass orders on, until one side has enough."""
+        """Answer requests and send run assignments until either side disconnects."""
         orders = asyncio.create_task(worker.run())
         orders.add_done_callback(self._close)
         answers: set[asyncio.Task[None]] = set()

@@ -1,4 +1,4 @@
-"""Removes a user or API token, and lists the credentials that it created."""
+"""Deletion of a user or API token, with a list of the credentials that it created."""
 
 from croncord.cli import format as words
 from croncord.cli.output import note

@@ -1,4 +1,4 @@
-"""What a user or token may: the options that say it, and how lists show it."""
+"""CLI options and display of the permissions (RBAC) of users and tokens."""
 
 import argparse
 from typing import Any, get_args
@@ -11,7 +11,7 @@ from croncord.errors import FieldError, Invalid
 
 
 def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
-    """Add `--role`, `--tag` and what limits their jobs; `otherwise` holds without a role."""
+    """Add `--role`, `--tag`, `--run-as` and `--run-on`. `otherwise` describes the default role."""
     verb.add_argument("--role", choices=get_args(Role), help=f"role to grant; default: {otherwise}")
     verb.add_argument(
         "--tag",
@@ -42,7 +42,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
 
 
 def reach_fields(args: argparse.Namespace, otherwise: str = "viewer") -> dict[str, Any]:
-    """Return the API's fields for these options; `otherwise` is the role over tags alone."""
+    """Return the API fields for these options. `otherwise` is the role if only tags are given."""
     limits: dict[str, Any] = {}
     if args.run_as:
         limits["run_as"] = args.run_as
@@ -56,7 +56,7 @@ def reach_fields(args: argparse.Namespace, otherwise: str = "viewer") -> dict[st
 
 
 def run_limits(holder: dict[str, Any]) -> dict[str, Any]:
-    """Return as whom and where an operator's jobs run, as a grant has it; empty if anywhere."""
+    """Return the `run_as` and `run_on` limits of the first grant that has any; else empty."""
     for grant in holder["grants"]:
         found = {name: grant[name] for name in ("run_as", "run_on") if grant.get(name)}
         if found:
@@ -65,13 +65,13 @@ def run_limits(holder: dict[str, Any]) -> dict[str, Any]:
 
 
 def job_role(holder: dict[str, Any]) -> str:
-    """Return the most that a user or token may do to some job."""
+    """Return the highest role that a user or token has on any job, at most `operator`."""
     roles = [grant["role"] for grant in holder["grants"]] or [holder["role"]]
     return "viewer" if set(roles) == {"viewer"} else "operator"
 
 
 def may_edit(holder: dict[str, Any], job: dict[str, Any]) -> bool:
-    """Whether grants, if there are any, let a user or token change the job."""
+    """Whether the grants of a user or token allow editing the job. True without grants."""
     return not holder["grants"] or any(
         grant.role == "operator"
         and grant.covers(job["tags"])
@@ -81,7 +81,7 @@ def may_edit(holder: dict[str, Any], job: dict[str, Any]) -> bool:
 
 
 def reach_words(holder: dict[str, Any]) -> str:
-    """Say what a user or token may, in a few words."""
+    """Summarize the permissions of a user or token."""
     grants = [grant.words() for grant in _grants(holder)]
     scopes = holder.get("scopes")
     return ("; ".join(grants) or str(holder["role"])) + (
@@ -90,7 +90,7 @@ def reach_words(holder: dict[str, Any]) -> str:
 
 
 def _grants(holder: dict[str, Any]) -> list[Grant]:
-    known = {field.name for field in msgspec.structs.fields(Grant)}  # a newer node may tell more
+    known = {field.name for field in msgspec.structs.fields(Grant)}  # a newer node may send more
     return [
         msgspec.convert({k: v for k, v in grant.items() if k in known}, Grant)
         for grant in holder["grants"]

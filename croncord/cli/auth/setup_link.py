@@ -1,4 +1,4 @@
-"""`croncord setup-link`: a new one-time link that makes an admin in the browser."""
+"""`croncord setup-link`: print a one-time link for creating an admin in the web UI."""
 
 import argparse
 from datetime import UTC, datetime
@@ -13,7 +13,6 @@ from croncord.client.wire import path_of
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `setup-link`, a command without a verb."""
     add_verb(
         nouns,
         "setup-link",
@@ -24,7 +23,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def make_link(client: Client, args: argparse.Namespace) -> None:
-    """Print a new link, alone on standard output."""
+    """Print a new link, and nothing else, to standard output."""
     link = await client.post(path_of("setup-link"))
     if args.json:
         say_json(link)

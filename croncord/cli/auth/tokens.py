@@ -1,4 +1,4 @@
-"""`croncord token`: keys for programs."""
+"""`croncord token`: manage API tokens."""
 
 import argparse
 from datetime import UTC, datetime, timedelta
@@ -17,7 +17,6 @@ from croncord.errors import Conflict, NotFound
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `token` and its verbs."""
     verbs = add_noun(nouns, "token", "create, list, rotate and revoke API tokens")
     create = add_verb(
         verbs,
@@ -68,7 +67,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def create_token(client: Client, args: argparse.Namespace) -> None:
-    """Print a new token, alone on standard output."""
+    """Print a new token, and nothing else, to standard output."""
     otherwise = "operator" if {"run", "approve", "edit"} & {*args.scopes} else "viewer"
     body: dict[str, Any] = {"name": args.name, **reach_fields(args, otherwise)}
     if args.scopes:
@@ -79,7 +78,7 @@ async def create_token(client: Client, args: argparse.Namespace) -> None:
 
 
 async def rotate_token(client: Client, args: argparse.Namespace) -> None:
-    """Print a token's new secret, alone on standard output."""
+    """Print a token's new value, and nothing else, to standard output."""
     token = await _find(client, args.token_ref)
     made = await client.post(path_of("tokens", token["id"], "rotate"))
     _say_secret(made, is_json=args.json)
@@ -94,7 +93,6 @@ def _say_secret(made: dict[str, Any], *, is_json: bool) -> None:
 
 
 async def list_tokens(client: Client, args: argparse.Namespace) -> None:
-    """Print what is known of the tokens, which is not the tokens themselves."""
     tokens = await client.items(path_of("tokens"))
     if args.json:
         say_json({"items": tokens, "next_cursor": None, "total": len(tokens)})
@@ -114,7 +112,6 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
 
 
 async def revoke_token(client: Client, args: argparse.Namespace) -> None:
-    """Revoke a token by its id or its name."""
     token = await _find(client, args.token_ref)
     await remove_creator(client, path_of("tokens", token["id"]), f"token:{token['name']}")
     say(f"Revoked {words.cell(token['name'])}.")

@@ -1,4 +1,4 @@
-"""`croncord user`: people who sign in with a password."""
+"""`croncord user`: manage users who sign in with a password."""
 
 import argparse
 import getpass
@@ -24,7 +24,6 @@ from croncord.errors import FieldError, Invalid
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `user` and its verbs."""
     verbs = add_noun(nouns, "user", "manage users, passwords and role-based access control (RBAC)")
     add = add_verb(
         verbs,
@@ -88,7 +87,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def add_user(client: Client, args: argparse.Namespace) -> None:
-    """Add a person."""
     body = {"name": args.name, "password": read_password(), **reach_fields(args)}
     user = await client.post(path_of("users"), body)
     if args.json:
@@ -98,13 +96,12 @@ async def add_user(client: Client, args: argparse.Namespace) -> None:
 
 
 async def edit_user(client: Client, args: argparse.Namespace) -> None:
-    """Change a person."""
     body = reach_fields(args)
     known = [user for user in await client.items(path_of("users")) if user["name"] == args.name]
     if args.tags and known:
         body = reach_fields(args, job_role(known[0]))
         grant = body["grants"][0]
-        if grant["role"] == "operator":  # what is not said stays
+        if grant["role"] == "operator":  # keep the limits that were not specified
             body["grants"] = [run_limits(known[0]) | grant]
     if args.role and not args.tags:
         body["grants"] = []
@@ -120,7 +117,7 @@ async def edit_user(client: Client, args: argparse.Namespace) -> None:
 
 
 async def change_password(client: Client, args: argparse.Namespace) -> None:
-    """Replace a password by who knows it; read from two lines where nobody is at a terminal."""
+    """Change the user's own password. Without a terminal, read old and new from two lines."""
     if sys.stdin.isatty():
         current = getpass.getpass("Current password: ")
     else:
@@ -131,21 +128,19 @@ async def change_password(client: Client, args: argparse.Namespace) -> None:
 
 
 async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
-    """End all sessions of a person."""
     await client.post(path_of("users", args.name, "sign-out"))
     say(f"{words.cell(args.name)} is signed out everywhere.")
 
 
 async def sign_out_all(client: Client, _args: argparse.Namespace) -> None:
-    """End all sessions there are."""
     await client.delete(path_of("sessions"))
     say("All users are signed out everywhere.")
 
 
 def read_password() -> str:
-    """Ask twice on a terminal, else take the first line of standard input.
+    """Prompt twice on a terminal, or read one line from standard input.
 
-    Raises Invalid when the two differ or there is nothing.
+    Raises Invalid if the password is empty or the two entries differ.
     """
     if sys.stdin.isatty():
         password = getpass.getpass("Password: ")
@@ -159,7 +154,6 @@ def read_password() -> str:
 
 
 async def list_users(client: Client, args: argparse.Namespace) -> None:
-    """Print the people who may sign in."""
     users = await client.items(path_of("users"))
     if args.json:
         say_json({"items": users, "next_cursor": None, "total": len(users)})
@@ -176,6 +170,5 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
 
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
-    """Remove a person."""
     await remove_creator(client, path_of("users", args.name), f"user:{args.name}")
     say(f"Removed {words.cell(args.name)}.")

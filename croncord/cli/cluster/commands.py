@@ -1,4 +1,4 @@
-"""`croncord cluster`: the cluster as a whole."""
+"""`croncord cluster`: cluster status and cluster-wide operations."""
 
 import argparse
 from collections.abc import Mapping
@@ -30,7 +30,6 @@ _NODES_MAX = 30
 
 
 def add_label_limit(verbs: Verbs[Any]) -> None:
-    """Add `label-limit`."""
     verb = add_verb(
         verbs,
         "label-limit",
@@ -50,7 +49,7 @@ def add_label_limit(verbs: Verbs[Any]) -> None:
 
 
 async def label_limit(client: Client, args: argparse.Namespace) -> None:
-    """Change a limit if one was named, then print them all."""
+    """Change the given label's limit, if any, then print all limits."""
     path = path_of("cluster", "label-limits")
     answer = await client.get(path)
     if args.label is not None:
@@ -98,7 +97,7 @@ _CHANGES = {
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
-    """Add `cluster` and its verbs; returns where further ones go."""
+    """Add `cluster` and return its subparsers, so that more subcommands can be added."""
     verbs = add_noun(
         nouns,
         "cluster",
@@ -123,7 +122,6 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 
 
 async def show_status(client: Client, args: argparse.Namespace) -> int:
-    """Print one sentence, then the figures and the machines."""
     cluster = await client.get(path_of("cluster"))
     health = health_of(cluster)
     if args.json:
@@ -151,7 +149,7 @@ async def show_status(client: Client, args: argparse.Namespace) -> int:
 
 
 def _say_some_nodes(cluster: Mapping[str, Any]) -> None:
-    """Print the machines; of very many, those that vote or are not up."""
+    """Print the nodes. In a large cluster, print only voters and nodes that are not up."""
     nodes = cluster["nodes"]
     if len(nodes) > _NODES_MAX:
         voters = {node["name"] for node in voters_in(cluster)}
@@ -162,7 +160,7 @@ def _say_some_nodes(cluster: Mapping[str, Any]) -> None:
 
 
 def say_catch_up(jobs: list[dict[str, Any]]) -> None:
-    """Say which missed ticks are about to be launched, if any."""
+    """Print the jobs that are catching up on missed runs, if any."""
     if not jobs:
         return
     now = datetime.now(UTC)
@@ -178,7 +176,7 @@ def say_catch_up(jobs: list[dict[str, Any]]) -> None:
 
 
 def level_words(level: Mapping[str, Any] | None) -> str:
-    """Say which level the cluster has agreed on, and what keeps it from the newest."""
+    """Describe the cluster feature level and what keeps it below the newest."""
     if level is None:
         return words.cell(None)
     if level["agreed"] == level["newest"]:
@@ -196,7 +194,7 @@ def level_words(level: Mapping[str, Any] | None) -> str:
 
 
 def quorum_words(cluster: Mapping[str, Any]) -> str:
-    """Say in words who votes, what a majority is, and how many may fail."""
+    """Describe the number of voters, the quorum and the fault tolerance."""
     voters, majority = cluster["voters"], cluster["majority"]
     if voters == 1:
         return "The cluster has 1 voter. If it fails, no runs start."
@@ -212,7 +210,7 @@ def quorum_words(cluster: Mapping[str, Any]) -> str:
 
 
 async def change_cluster(client: Client, args: argparse.Namespace) -> None:
-    """Pause or resume the cluster, or let another node lead."""
+    """Run one of the subcommands in `_CHANGES`."""
     answer = await client.post(
         path_of("cluster", args.verb), repeatable=args.verb != "transfer-leader"
     )

@@ -1,4 +1,4 @@
-"""How the cluster is, as the commands `cluster status` and `doctor` print it."""
+"""Output of cluster health for `cluster status` and `doctor`."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -16,18 +16,18 @@ _ALIKE: Final = 3
 
 
 def health_of(cluster: Mapping[str, Any]) -> Health:
-    """Return what the node that answered thinks; an older release leaves the judgement to us."""
+    """Return the health that the node reported, or compute it for an older release."""
     told = cluster.get("health")
     return judge(cluster) if told is None else msgspec.convert(told, Health)
 
 
 def say_sentence(health: Health) -> None:
-    """Print what matters most, coloured by how bad it is."""
+    """Print the health summary, coloured by severity."""
     say(paint(words.printable(f"{health.title}: {health.detail}"), _MARKS[health.verdict][1]))
 
 
 def say_checks(checks: Sequence[HealthCheck], *, advise: bool) -> None:
-    """Print one check a line, with what to do below it where that is wanted; of many alike, the first."""
+    """Print one line per check, with advice if `advise`. Collapse many similar checks."""
     room = max((len(check.check) for check in checks), default=0)
     alike = Counter((check.check, check.verdict) for check in checks)
     said: Counter[tuple[str, str]] = Counter()

@@ -1,4 +1,4 @@
-"""`croncord cluster init-tls`: certificates for a cluster, made without any node."""
+"""`croncord cluster init-tls`: create a cluster's TLS certificates offline."""
 
 import argparse
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 DEFAULT_DIR = Path("croncord-tls")
 DEFAULT_DAYS = 397
-"""About thirteen months: renewed once a year, with a month to spare."""
+"""About 13 months, for yearly renewal with a month to spare."""
 
 _OUTCOMES = {"made": "created", "kept": "unchanged", "renewed": "renewed"}
 _EXAMPLE = """croncord cluster init-tls --name n1 --host 10.0.0.1 n1.example.com --name n2 --host 10.0.0.2
@@ -23,7 +23,7 @@ croncord cluster init-tls --renew          # renew all existing node certificate
 
 
 class _AddHosts(argparse.Action):
-    """Gives the hosts to the `--name` before it."""
+    """Adds the hosts to the preceding `--name`."""
 
     def __call__(
         self,
@@ -39,7 +39,6 @@ class _AddHosts(argparse.Action):
 
 
 def add_init_tls(verbs: Verbs[Any]) -> None:
-    """Add the verb `init-tls`."""
     verb = add_verb(
         verbs,
         "init-tls",
@@ -90,8 +89,8 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
 
 
 def init_tls(args: argparse.Namespace) -> int:
-    """Make what is missing, then say what to put where."""
-    # Loading the cryptography takes longer than most commands of this noun take altogether.
+    """Create the missing certificates and print installation instructions."""
+    # Importing the cryptography library takes longer than most `cluster` subcommands run.
     from croncord.tls.directory import Directory, NodeWish  # noqa: PLC0415 - see above
 
     directory = Directory(args.dir, SystemClock().now())

@@ -18,18 +18,17 @@ _EPHEMERAL_SECONDS: Final = 300
 
 
 def _not_empty(text: str) -> str:
-    """Refuse an empty value, such as an unset shell variable, which would drop a restriction."""
+    """Reject an empty value, such as an unset shell variable, which would drop a restriction."""
     if not words_in(text):
         raise ValueError("must not be empty")
     return text
 
 
 tags = option_type(lambda text: entries(_not_empty(text)))
-"""One or more tags with commas between them, for `action="extend"`."""
+"""The option type for comma-separated tags, for `action="extend"`."""
 
 
 def add_join_tokens(verbs: Verbs[Any]) -> None:
-    """Add the verbs that manage join tokens."""
     _add_create(verbs)
     add_verb(
         verbs,
@@ -127,7 +126,7 @@ def _add_create(verbs: Verbs[Any]) -> None:
 
 
 async def create_join_token(client: Client, args: argparse.Namespace) -> None:
-    """Print the command or the settings for the new node, alone on standard output."""
+    """Print the command or settings for the new node, and nothing else, to standard output."""
     if args.ephemeral == 0:
         raise Invalid([FieldError("ephemeral", "must be at least 1 second")])
     body = {
@@ -174,7 +173,6 @@ def _instructions(token: dict[str, Any], args: argparse.Namespace) -> str:
 
 
 async def list_join_tokens(client: Client, args: argparse.Namespace) -> None:
-    """Print the join tokens that have not expired."""
     tokens = (await client.get(path_of("cluster", "join-tokens")))["items"]
     if args.json:
         say_json(tokens)
@@ -200,8 +198,7 @@ def _ephemeral(token: dict[str, Any]) -> str:
 
 
 async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
-    """Revoke a join token."""
-    # Of a whole token, only the ID is sent: URLs appear in logs.
+    # If the user passed a whole token, send only its ID, because URLs appear in logs.
     token_id = args.id.removeprefix("join_").partition(".")[0]
     await client.delete(path_of("cluster", "join-tokens", token_id))
     if args.json:

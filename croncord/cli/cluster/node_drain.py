@@ -1,4 +1,4 @@
-"""`croncord node drain` and `undrain`: one machine or all with a label, before and after work on them."""
+"""`croncord node drain` and `undrain`, for one node or all nodes with a label."""
 
 import argparse
 import asyncio
@@ -25,7 +25,7 @@ _PAUSE_SECONDS: Final = 1.0
 
 
 def _label(text: str) -> str:
-    """Refuse what would mean other machines than somebody thinks, such as `rack=` of an empty variable."""
+    """Reject a selector that would match unintended nodes, such as `rack=` without a value."""
     labels = pairs_in(text)
     if not labels or not all(labels.values()):
         raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
@@ -33,7 +33,6 @@ def _label(text: str) -> str:
 
 
 def add_drain(verbs: Verbs[Any]) -> None:
-    """Add `drain` and `undrain`."""
     drain = add_verb(
         verbs,
         "drain",
@@ -59,7 +58,6 @@ def add_drain(verbs: Verbs[Any]) -> None:
 
 
 def add_label_option(verb: argparse.ArgumentParser) -> None:
-    """Add `--label`."""
     verb.add_argument(
         "--label",
         type=option_type(_label),
@@ -70,12 +68,11 @@ def add_label_option(verb: argparse.ArgumentParser) -> None:
 
 
 def labels_asked_for(args: argparse.Namespace) -> str:
-    """Return what `--label` says, however often it was given; empty without it."""
+    """Return all `--label` values joined by commas; empty if there are none."""
     return ", ".join(args.label or ())
 
 
 async def change_draining(client: Client, args: argparse.Namespace) -> None:
-    """Drain or undrain what was named, and wait if that is wanted."""
     if (args.node is None) == (args.label is None):
         raise Invalid([FieldError("node", "specify either a node name or --label")])
     if args.label is not None:
@@ -124,7 +121,7 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
 
 
 async def _warn_of_lost_majority(client: Client, names: set[str]) -> None:
-    """Say so if the cluster would stand still while all of these machines are off."""
+    """Warn if the cluster would lose its quorum while all of these nodes are down."""
     voters = voters_in({"nodes": (await client.get(path_of("nodes")))["items"]})
     here = sum(node["name"] in names for node in voters)
     left = sum(node["name"] not in names and node["state"] != "down" for node in voters)
@@ -136,7 +133,7 @@ async def _warn_of_lost_majority(client: Client, names: set[str]) -> None:
 
 
 async def _wait_until_idle(client: Client, names: set[str]) -> None:
-    """Return when the machines have nothing in hand, twice: what was just decided may still arrive."""
+    """Wait for two consecutive polls without active runs, since a new run may be in flight."""
     idle_looks, told = 0, False
     with Progress("Waiting") as progress:
         while True:
@@ -157,7 +154,7 @@ async def _wait_until_idle(client: Client, names: set[str]) -> None:
 
 
 def _in_hand(node: dict[str, Any]) -> int:
-    """Return how many runs it has; release 0.1.0, which may answer meanwhile, tells less."""
+    """Return the node's active run count. Release 0.1.0 reports only running runs."""
     return int(node.get("open_runs", node["running_runs"]))
 
 

@@ -16,7 +16,6 @@ from croncord.errors import Conflict
 
 
 def add_node_trust(verbs: Verbs[Any]) -> None:
-    """Add `accept`, `reserve` and `secrets` to the verbs of `node`."""
     accept = add_verb(
         verbs,
         "accept",
@@ -53,7 +52,6 @@ def add_node_trust(verbs: Verbs[Any]) -> None:
 
 
 def add_require_node_keys(verbs: Verbs[Any]) -> None:
-    """Add `require-node-keys` to the verbs of `cluster`."""
     verb = add_verb(
         verbs,
         "require-node-keys",
@@ -90,7 +88,6 @@ async def accept_labels(client: Client, args: argparse.Namespace) -> int:
 
 
 async def reserve_node(client: Client, args: argparse.Namespace) -> None:
-    """Set or end a node's reservation."""
     body = {"only_for": args.only_for or []}
     node = await client.put(path_of("nodes", args.node, "reservation"), body)
     name = words.cell(node["name"])
@@ -115,7 +112,7 @@ async def show_secrets(client: Client, args: argparse.Namespace) -> None:
 
 
 def say_secrets(report: Mapping[str, Any]) -> None:
-    """Print what a node has received, and the next steps."""
+    """Print the secrets that a node has received, and the next steps."""
     name = words.cell(report["name"])
     if report["cluster_secret"] == "current":  # noqa: S105  # says which one, not its value
         say(f"{name} has had the cluster secret, which gives access to all secrets.")
@@ -132,7 +129,6 @@ def say_secrets(report: Mapping[str, Any]) -> None:
 
 
 async def require_node_keys(client: Client, args: argparse.Namespace) -> None:
-    """Change whether workers may use the cluster secret."""
     policy = await client.put(path_of("cluster", "node-keys"), {"required": not args.off})
     if args.json:
         say_json(policy)

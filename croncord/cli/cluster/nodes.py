@@ -1,4 +1,4 @@
-"""`croncord node`: the machines."""
+"""`croncord node`: list, inspect and remove nodes."""
 
 import argparse
 import contextlib
@@ -25,7 +25,6 @@ _FORCE = (
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `node` and its verbs."""
     verbs = add_noun(nouns, "node", "list, drain, reserve and remove nodes")
     listing = add_verb(
         verbs,
@@ -103,7 +102,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def list_nodes(client: Client, args: argparse.Namespace) -> None:
-    """Print the machines that were asked for."""
     asked = {name: getattr(args, name) for name in ("state", "role", "version")}
     asked |= {"label": labels_asked_for(args), "q": " ".join(args.q)}
     wanted = {name: value for name, value in asked.items() if value}
@@ -115,7 +113,7 @@ async def list_nodes(client: Client, args: argparse.Namespace) -> None:
 
 
 def say_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
-    """Print machines as a table, with their releases while these differ."""
+    """Print a table of nodes, with a version column if their versions differ."""
     now = datetime.now(UTC)
     columns = [
         Column("NAME", lambda n: words.cell(n["name"])),
@@ -157,7 +155,6 @@ def _notes(node: dict[str, Any]) -> list[str]:
 
 
 async def show_node(client: Client, args: argparse.Namespace) -> None:
-    """Print one machine."""
     node = await client.get(path_of("nodes", args.node))
     if args.json:
         say_json(node)
@@ -191,7 +188,6 @@ async def show_node(client: Client, args: argparse.Namespace) -> None:
 
 
 async def set_log_level(client: Client, args: argparse.Namespace) -> None:
-    """Set how much a machine says about itself."""
     name = args.node or await _answering(client)
     wanted = {"level": args.level, "for_seconds": args.for_seconds}
     node = await client.put(path_of("nodes", name, "log-level"), wanted)
@@ -210,7 +206,7 @@ async def _answering(client: Client) -> str:
 
 
 async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
-    """Remove the node that is asked, which ends when it is out."""
+    """Remove the connected node from the cluster. Its process then exits."""
     name = await _answering(client)
     await client.delete(path_of("nodes", name), {"force": "true"} if args.force else None)
     if args.json:
@@ -223,10 +219,12 @@ async def remove_node(client: Client, args: argparse.Namespace) -> None:
     """Remove a node, and print the secrets that it has received."""
     secrets_path = path_of("nodes", args.node, "secrets")
     report = None
-    with contextlib.suppress(NotFound):  # an older release, or a name that the removal reports
+    with contextlib.suppress(
+        NotFound
+    ):  # an older release, or an unknown name, which the removal reports
         report = await client.get(secrets_path)
     token = report["join_token"] if report and args.revoke_token else None
-    # A member's list is complete, and it may be the node that answers.
+    # Do not re-read a member's list: it is complete, and the member may be the connected node.
     may_grow = report is not None and report["cluster_secret"] != "current"  # noqa: S105
     options = {name: "true" for name in ("force", "revoke_token") if getattr(args, name)}
     await client.delete(path_of("nodes", args.node), options)

@@ -1,4 +1,4 @@
-"""`croncord doctor`: looks at everything that usually goes wrong and says what to do."""
+"""`croncord doctor`: diagnose common problems and suggest fixes."""
 
 import argparse
 import asyncio
@@ -35,7 +35,6 @@ _CONNECT_SECONDS: Final = 3
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `doctor`, a command without a verb."""
     add_verb(
         nouns,
         "doctor",
@@ -77,7 +76,7 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
             found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
     if closed or not any(map(is_this_machine, connection.urls)):
         return found
-    # Another program may have the node's port.
+    # Another program may be using the node's port.
     return _with_own_node(found, data_dir) or found
 
 
@@ -91,7 +90,7 @@ async def _alerts(client: Client) -> list[HealthCheck]:
 
 
 async def _door(url: URL, proxy: Proxy | None) -> HealthCheck:
-    """Try the port itself, or its proxy's, to distinguish a closed port from a refused token."""
+    """Connect to the node's or proxy's port, to distinguish a closed port from a bad token."""
     target, shown = (proxy.url, f"{proxy} for {url}") if proxy else (url, str(url))
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):
@@ -111,9 +110,9 @@ async def _door(url: URL, proxy: Proxy | None) -> HealthCheck:
 
 
 def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthCheck]:
-    """Return what was found with why the node of this machine ended; nothing where that is unknown.
+    """Return the checks plus the reason that the local node exited; empty if unknown.
 
-    It is the cause, so what else could be tried is beside the point.
+    The advice of the other checks is removed, because this is the root cause.
     """
     causes = []
     if failure := last_failure(data_dir):
@@ -129,7 +128,7 @@ def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthC
 
 
 def _without_word(data_dir: Path) -> Iterator[HealthCheck]:
-    """Say where to look when there is a node here that does not run and has not left word why."""
+    """Yield a warning if the local node is not running and recorded no error."""
     try:
         if not (data_dir / "raft").exists():
             return

@@ -1,4 +1,4 @@
-"""The `doctor` check for grants that do not keep teams apart on the nodes."""
+"""The `doctor` check for grants that do not isolate teams on the nodes."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,6 +1,6 @@
 """The `doctor` checks for the credentials and labels of workers.
 
-They describe working set-ups, so they are warnings, and are not part of the cluster's health.
+These setups work, so the results are warnings and do not affect the cluster's health.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +16,7 @@ _KEYS: Final = "worker keys"
 
 
 async def worker_checks(client: Client, cluster: Row) -> list[HealthCheck]:
-    """Check the workers in the answer of `GET /cluster`; nothing if an older release answers."""
+    """Check the workers in a `GET /cluster` response; empty for an older release."""
     try:
         policy = await client.get(path_of("cluster", "node-keys"), {"stale": "allow"})
     except CronCordError:

@@ -1,4 +1,4 @@
-"""`croncord job export`, `job apply` and `job schema`: jobs as files, and the cluster made to match them."""
+"""`croncord job export`, `job apply` and `job schema`: jobs as code."""
 
 import argparse
 import difflib
@@ -35,7 +35,6 @@ _FILES_SHOWN = 8
 
 
 def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
-    """Add `export`, `apply` and `schema`."""
     export = add_verb(
         verbs,
         "export",
@@ -86,13 +85,13 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
 
 
 def show_schema(args: argparse.Namespace) -> int:
-    """Print the schema; asks no node."""
+    """Print the schema without contacting a node."""
     say_json(job_schema() if args.one else file_schema())
     return 0
 
 
 async def export_jobs(client: Client, args: argparse.Namespace) -> None:
-    """Print definitions that `apply` reads back."""
+    """Print job definitions in the format that `apply` reads."""
     jobs = await (_named_jobs(client, args.jobs) if args.jobs else _all_jobs(client))
     say_bytes(write_jobs(jobs, as_json=args.json).encode())
 
@@ -110,7 +109,7 @@ async def _all_jobs(client: Client) -> list[dict[str, Any]]:
 
 
 async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
-    """Show what differs from the files and, unless told not to, change it."""
+    """Print the diff between the files and the cluster, and apply it unless `--dry-run`."""
     files = read_jobs(args.file)
     if files.left_out:
         note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
@@ -181,7 +180,7 @@ async def _save(
     *,
     as_json: bool,
 ) -> int:
-    """Make the checked changes; one can still fail if the cluster changes meanwhile."""
+    """Apply the checked changes. One can still fail if the cluster changes meanwhile."""
     saving = Saving([(change.name, _step(client, change)) for change in ordered])
     try:
         await saving.run("applying")
@@ -213,7 +212,7 @@ def _names(files: Sequence[Path]) -> str:
 def _spared(
     changes: Sequence[JobChange], left_out: Sequence[Path], may_delete: Callable[[str], bool]
 ) -> Iterator[JobChange]:
-    """Leave out the deletions of jobs that are somebody else's, or that a file describes which is not read."""
+    """Omit deletions of jobs that the caller cannot edit or that a skipped file defines."""
     elsewhere = names_left_out(left_out)
     for change in changes:
         if change.kind != "delete":
@@ -228,7 +227,7 @@ def _spared(
 
 
 def _may_delete(jobs: int) -> bool:
-    """Ask a person; where there is none, the options were the answer."""
+    """Ask for confirmation. Without a terminal, the options count as consent."""
     return not jobs or not can_ask() or ask(f"Delete {words.plural(jobs, 'job')}?")
 
 
@@ -248,7 +247,7 @@ def _count(changes: Sequence[JobChange]) -> str:
 
 
 async def say_change(client: Client, change: JobChange) -> None:
-    """Print what becomes of a job, field by field; nothing for one that stays."""
+    """Print a job's diff, field by field; nothing if it is unchanged."""
     if change.kind == "unchanged":
         return
     mark, colour = _MARKS[change.kind]

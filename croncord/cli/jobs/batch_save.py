@@ -1,4 +1,4 @@
-"""Saving many jobs, one after the other, with what is refused told of each."""
+"""Sequential saving of many jobs, with an error for each rejected job."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -20,14 +20,14 @@ from croncord.errors import (
 )
 
 Step = tuple[str, Callable[[], Awaitable[object]]]
-"""The name of a job and what is to be done with it."""
+"""A job name and the operation to perform on it."""
 
 _ABOUT_ONE_JOB = (Invalid, Conflict, NotFound, TooLarge)
 _NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
 
 
 class Saving:
-    """Steps that are taken one after another, and what became of each."""
+    """A sequence of steps and their results."""
 
     def __init__(self, steps: Sequence[Step]) -> None:
         self._steps = steps
@@ -35,10 +35,10 @@ class Saving:
         self.refused: dict[str, CronCordError] = {}
 
     async def run(self, doing: str) -> None:
-        """Take every step, also after a job was refused.
+        """Run all steps, continuing after a rejected job.
 
-        An error that every further job would meet too, such as no leader, is raised after a report
-        of what was and was not saved. So is an interruption.
+        An error that would affect all remaining jobs, such as NoLeader, or an interruption is
+        raised after printing which changes were applied.
         """
         try:
             with Steps(doing, len(self._steps)) as progress:
@@ -71,11 +71,11 @@ class Saving:
 
 
 async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordError]:
-    """Take every step as `Saving.run` does; returns the errors of refused jobs by name."""
+    """Run the steps with `Saving.run` and return the errors of rejected jobs by name."""
     saving = Saving(steps)
     await saving.run(doing)
     return saving.refused
 
 
 CHANGED: Final = {"create": "created", "update": "updated", "unchanged": "unchanged"}
-"""What became of a job, by what importing it does."""
+"""The past-tense label of each kind of change."""

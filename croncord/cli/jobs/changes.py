@@ -1,4 +1,4 @@
-"""Options of `job edit` that add to and remove from lists, and the report of what an edit changed."""
+"""List options of `job edit` (`--add-*`, `--remove-*`), and the summary of an edit."""
 
 import argparse
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""Asking a node for warnings about a job, and for the errors that saving several jobs would meet."""
+"""Server-side validation of jobs: warnings, and errors that saving would cause."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
@@ -19,7 +19,7 @@ class Verdict(NamedTuple):
 
     error: str = ""
     status: int | None = None
-    """The HTTP status with which the change would be refused."""
+    """The HTTP status with which the change would be rejected."""
     warnings: Sequence[str] = ()
 
 
@@ -30,7 +30,7 @@ async def check_changes(
     delete: Iterable[str] = (),
     unchanged: Iterable[str] = (),
 ) -> dict[str, Verdict]:
-    """Return a verdict by job name; none if the node cannot check, which is reported."""
+    """Return the results by job name; empty, with a note, if the node cannot check."""
     # Scripts were validated when they were read, and could make the request too large. The node
     # needs those of the jobs that admins approve, because only admins can change them.
     jobs = [write_fields(it) | ({} if it.approver == "admin" else {"script": ":"}) for it in save]
@@ -50,7 +50,7 @@ async def check_changes(
 
 
 async def note_refusals(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
-    """Set the `refusal` of each imported job that saving would refuse."""
+    """Set the `refusal` of each imported job that the cluster would reject."""
     ordered = [(item, item.spec) for item in in_order(items) if item.spec]
     verdicts = await check_changes(client, [spec for _, spec in ordered])
     for item, spec in ordered:
@@ -58,7 +58,7 @@ async def note_refusals(client: Client, items: Iterable[ImportedJob | ImportedLi
 
 
 async def with_warnings(client: Client, answer: dict[str, Any], job_id: str) -> dict[str, Any]:
-    """Return an answer about a job with the job's `warnings` added, if there are any.
+    """Return a response about a job with the job's `warnings` added, if there are any.
 
     Errors are ignored: older nodes have no warnings, and a saved change must not look failed.
     """
@@ -70,7 +70,6 @@ async def with_warnings(client: Client, answer: dict[str, Any], job_id: str) -> 
 
 
 def note_warnings(warnings: Iterable[str], job: str = "") -> None:
-    """Print warnings to standard error."""
     about = f"{words.cell(job)}: " if job else ""
     for warning in warnings:
         note(f"{paint('warning:', 'yellow')} {about}{words.printable(warning)}")

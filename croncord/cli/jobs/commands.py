@@ -1,7 +1,4 @@
-"""`croncord job`: what is to run when.
-
-Some verbs have modules of their own: `job_edit`, `job_run`, `job_apply`.
-"""
+"""`croncord job`: manage jobs. Larger subcommands have their own modules."""
 
 import argparse
 from datetime import UTC, datetime
@@ -31,7 +28,6 @@ from croncord.features.backfills import cli as job_backfill
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `job` and its verbs."""
     verbs = add_noun(
         nouns,
         "job",
@@ -134,7 +130,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def list_jobs(client: Client, args: argparse.Namespace) -> None:
-    """Print the jobs that match."""
     query = {name: getattr(args, name) for name in ("tag", "state", "node", "sort")}
     query["q"] = " ".join(args.q)
     jobs = await client.items(path_of("jobs"), query, at_most=args.limit)
@@ -170,7 +165,6 @@ def _last_run(job: dict[str, Any], now: datetime) -> str:
 
 
 async def show_job(client: Client, args: argparse.Namespace) -> None:
-    """Print one job."""
     job = await client.get(path_of("jobs", args.job))
     if args.script and not args.json:
         say_bytes(job["script"].encode())
@@ -206,7 +200,7 @@ _SHOWN = frozenset(
     | {"expect_within_seconds", "notify.on", "notify.channels", "notify.muted", "user"}
     | {"working_directory", "environment", "parameters", "script", "paused", "after", "after_mode"}
 )
-"""Fields that `_facts` has a line for; of the others it tells what is not as usual."""
+"""Fields that have their own line in `_facts`. Others are shown only if not at their default."""
 
 
 def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
@@ -260,7 +254,7 @@ def _told(notify: dict[str, Any]) -> str:
 
 
 def _asked(parameters: list[dict[str, Any]]) -> str:
-    """Return the values that it asks for: `CUSTOMER (required), REGION=eu`."""
+    """Format the parameters, such as `CUSTOMER (required), REGION=eu`."""
     return words.cell(
         ", ".join(
             f"{it['name']}={it['default']}"
@@ -282,26 +276,23 @@ def _where(target: dict[str, Any]) -> str:
 
 
 async def create_job(client: Client, args: argparse.Namespace) -> None:
-    """Create a job from the options."""
     fields = {"name": args.name, **fields_of(args)}
     job = await client.post(path_of("jobs"), fields)
     await edit.say_saved(client, job, "Created", as_json=args.json)
 
 
 async def delete_job(client: Client, args: argparse.Namespace) -> None:
-    """Delete a job."""
     await client.delete(path_of("jobs", args.job), {"kill": "true" if args.kill else None})
     say(f"Deleted {words.cell(args.job)}.")
 
 
 async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
-    """Stop or continue a job's ticks."""
     job = await client.post(path_of("jobs", args.job, args.verb), repeatable=True)
     await edit.say_saved(client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
 
 
 async def show_history(client: Client, args: argparse.Namespace) -> None:
-    """Print the runs of a job; that of a deleted one by its id."""
+    """Print the runs of a job. A deleted job can be specified by ID."""
     runs = await find_runs(client, args)
     if not runs:
         await client.get(path_of("jobs", args.job))

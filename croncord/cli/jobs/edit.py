@@ -1,4 +1,4 @@
-"""`croncord job edit`: change a job by options, or as a text in the person's editor."""
+"""`croncord job edit`: change a job with options or in the user's editor."""
 
 import argparse
 import os
@@ -33,25 +33,25 @@ from croncord.text.files import read_text
 
 
 class Draft:
-    """A text that a person edits in a file until it is accepted."""
+    """A temporary file that the user edits until its content is accepted."""
 
     def __init__(self, text: str, *, suffix: str) -> None:
         self._original = text
         handle, name = tempfile.mkstemp(prefix="croncord-", suffix=suffix)
         os.close(handle)
         self.path = Path(name)
-        """Where the text is, for a person whose text was not accepted."""
+        """Shown to the user if the edits are not accepted."""
         self.path.write_text(text, "utf-8")
 
     def edit(self) -> str | None:
-        """Open the editor; returns the text, or None when it is as it was, or empty.
+        """Open the editor and return the text; None if it is unchanged or empty.
 
-        Raises ConfigError when the editor cannot be started or reports a failure.
+        Raises ConfigError if the editor cannot start or fails.
         """
         editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
         try:
             command = [*shlex.split(editor), str(self.path)]
-            # The person's own command, as every tool takes it: words, the first one a program.
+            # The user's own editor command, split into arguments and run without a shell.
             status = subprocess.run(command, check=False).returncode  # noqa: S603
         except (OSError, ValueError) as e:
             raise ConfigError(
@@ -66,7 +66,6 @@ class Draft:
         return text if text.strip() and text != self._original else None
 
     def discard(self) -> None:
-        """Remove the file."""
         self.path.unlink(missing_ok=True)
 
 
@@ -77,7 +76,6 @@ _HEADER = """\
 
 
 def add_verb_edit(verbs: Verbs[Any]) -> None:
-    """Add `edit`."""
     edit = add_verb(
         verbs,
         "edit",
@@ -145,13 +143,13 @@ async def say_saved(client: Client, job: dict[str, Any], done: str, *, as_json: 
 
 
 async def _edit_by_hand(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
-    """Let the person edit until it is accepted or they give up; None when nothing changed."""
+    """Open the editor until the job is accepted or the user quits. None if nothing changed."""
     said = {k: v for k, v in job.items() if k not in READ_ONLY}
     draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(said))), suffix=".toml")
     while True:
         try:
             text = draft.edit()
-            # By id, so that the name may change too.
+            # Address the job by ID, so that its name can change too.
             changed = text and await client.put(
                 path_of("jobs", job["id"]), _read(text), if_match=job["version"]
             )

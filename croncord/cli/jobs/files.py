@@ -1,11 +1,7 @@
-"""Job definitions in files: TOML, JSON or YAML, one job or many, scripts inside or beside them.
+"""Job files in TOML, JSON or YAML.
 
-    [[jobs]]
-    name = "backup"
-    schedule = "30 2 * * *"
-    script_file = "backup.sh"      # beside this file; or script = '''…'''
-
-A file may also be one job alone, with its fields at the top level.
+A file has a `jobs` list (`[[jobs]]` in TOML), or the fields of a single job at the top level. A
+job's script is inline (`script`) or in a file (`script_file`), relative to the job file.
 """
 
 import contextlib
@@ -28,18 +24,17 @@ _KINDS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAM
 
 
 class JobFiles(NamedTuple):
-    """What a file or a directory holds."""
+    """The jobs read from a file or directory."""
 
     jobs: Sequence[JobSpec]
     left_out: Sequence[Path] = ()
-    """What else lies in the directory: neither a job file nor the script of a job."""
+    """Directory entries that are neither job files nor their scripts."""
 
 
 def read_jobs(path: Path) -> JobFiles:
-    """Return the jobs that a file, or every such file of a directory, describes.
+    """Read the jobs in a file, or in all job files of a directory.
 
-    Raises ConfigError for a file that cannot be read, and Invalid naming every wrong field of
-    every job.
+    Raises ConfigError for an unreadable file, and Invalid with all invalid fields of all jobs.
     """
     files, others = [path], set[Path]()
     if path.is_dir():
@@ -66,14 +61,14 @@ def read_jobs(path: Path) -> JobFiles:
 
 
 def is_job_file(name: str) -> bool:
-    """Whether a file of that name describes jobs, rather than being a script."""
+    """Whether the file name has the suffix of a job file, as opposed to a script."""
     return Path(name).suffix.lower() in _KINDS
 
 
 def names_left_out(left_out: Iterable[Path]) -> dict[str, Path]:
-    """Return the jobs that files describe which are not read, for their endings or their place.
+    """Return the jobs defined in files that were skipped for their suffix or location.
 
-    Raises ConfigError when a file beside those that are read cannot tell.
+    Raises ConfigError if a skipped top-level file looks like a job file but cannot be parsed.
     """
     found: dict[str, Path] = {}
     for path in left_out:
@@ -88,7 +83,7 @@ def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
     for kind in kinds or {"TOML", "JSON"}:
         try:
             text = read_text(file)
-            value = _parsed(text, file, kind) if "script" in text else None  # each job has one
+            value = _parsed(text, file, kind) if "script" in text else None  # every job has one
         except CronCordError as error:
             if kinds and must_tell:
                 message = f"a file in the directory is not being applied and cannot be parsed, so --prune might delete jobs that the file defines: {error.message}"
@@ -121,7 +116,7 @@ def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
 
 
 def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what a person says about a job, without what the cluster adds and without defaults."""
+    """Return a job's fields without read-only fields and default values."""
     said = {k: v for k, v in job.items() if k not in READ_ONLY}
     fields: dict[str, Any] = write_fields(read_job(said))
     plain: dict[str, Any] = write_fields(JobSpec(name=job["name"], script=job["script"]))
@@ -141,7 +136,7 @@ def _without_defaults(value: Any, default: Any) -> Any:
 
 
 def write_jobs(jobs: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
-    """Return the text of a file that describes these jobs."""
+    """Serialize jobs as a TOML or JSON job file."""
     fields = [job_fields(job) for job in jobs]
     if as_json:
         return msgspec.json.format(msgspec.json.encode({"jobs": fields}), indent=2).decode() + "\n"

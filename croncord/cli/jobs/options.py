@@ -1,4 +1,4 @@
-"""The options of `job create` and `job edit`, and the fields of a job that they mean."""
+"""The options of `job create` and `job edit`, and their mapping to job fields."""
 
 import argparse
 from collections.abc import Callable, Mapping, Sequence
@@ -26,7 +26,7 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
 
 
 def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
-    """Add one option for each thing that can be said about a job; a new one needs a script."""
+    """Add an option for each job field. `--script` is required for a new job."""
     group = parser.add_argument_group("job options")
     group.add_argument(
         "--script",
@@ -42,7 +42,7 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
 
 
 def _reading(field: JobField) -> dict[str, Any]:
-    """Return how argparse is to read an option."""
+    """Return the `add_argument` keyword arguments for a field."""
     kind, _, least = field.typed
     if field.name in _ENTRIES:
         return {"action": "append", "type": _ENTRIES[field.name], "metavar": field.value}
@@ -61,9 +61,9 @@ def _reading(field: JobField) -> dict[str, Any]:
 
 
 def fields_of(args: argparse.Namespace) -> dict[str, Any]:
-    """Return the fields that the options set, nested as the API has them; reads the script.
+    """Return the fields that the options set, nested as in the API, including the script.
 
-    Raises Invalid when the script cannot be read, or a label is given twice.
+    Raises Invalid if the script cannot be read or a label is given twice.
     """
     fields: dict[str, Any] = {}
     for field in FIELDS:
@@ -80,7 +80,7 @@ def fields_of(args: argparse.Namespace) -> dict[str, Any]:
 
 def _once(field: JobField, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
     found = dict(pairs)
-    if len(found) < len(pairs) and field.name != "environment":  # there the last one counts
+    if len(found) < len(pairs) and field.name != "environment":  # there the last value wins
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
         raise Invalid([FieldError(field.name, f"{twice!r} is specified twice")])
@@ -88,7 +88,7 @@ def _once(field: JobField, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
 
 
 def parameter(text: str) -> dict[str, Any]:
-    """Read `NAME`, `NAME:number`, `NAME:eu|us` or `NAME=DEFAULT`; without a default it is required."""
+    """Parse `NAME`, `NAME:number`, `NAME:eu|us` or `NAME=DEFAULT`. No default means required."""
     declared, equals, default = text.partition("=")
     name, _, kind = declared.partition(":")
     if "|" in kind:
@@ -112,9 +112,9 @@ def set_field(fields: dict[str, Any], name: str, value: Any) -> None:
 
 
 def read_script(source: str) -> str:
-    """Return the text of the script file, or of standard input for `-`, line ends and all.
+    """Read a script from a file, or standard input for `-`, keeping its line endings.
 
-    Raises Invalid when it cannot be read, is too large or is no text.
+    Raises Invalid if it is unreadable, too large or not text.
     """
-    data = read_bytes(source, at_most=2 * SCRIPT_BYTES_MAX)  # enough to see that it is too long
+    data = read_bytes(source, at_most=2 * SCRIPT_BYTES_MAX)  # enough to detect an oversized script
     return decode_text(data, name_of(source))

@@ -1,4 +1,4 @@
-"""`croncord job run` and `try`: start a job, now or later, or a script that no job has yet."""
+"""`croncord job run`, `try` and `why`: manual runs, test runs and run explanations."""
 
 import argparse
 import uuid
@@ -25,7 +25,6 @@ from croncord.features.workflows.cli import report_workflow
 
 
 def add_verb_why(verbs: Verbs[Any]) -> None:
-    """Add `why`."""
     why = add_verb(
         verbs,
         "why",
@@ -47,7 +46,7 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
 
 
 async def tell_why(client: Client, args: argparse.Namespace) -> None:
-    """Print the answer: the tick's story when a time was asked for, then now and next."""
+    """Print the timeline of a scheduled run, the job's current status and its next run."""
     told = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
     told = await with_warnings(client, told, told["job_id"])
     if args.json:
@@ -75,7 +74,6 @@ def _line(sentence: dict[str, Any]) -> str:
 
 
 def add_verb_run(verbs: Verbs[Any]) -> None:
-    """Add `run`."""
     run = add_verb(
         verbs,
         "run",
@@ -140,7 +138,7 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
 
 
 async def run_job(client: Client, args: argparse.Namespace) -> int:
-    """Start a run; returns 1 when it was waited for and did not succeed."""
+    """Start a run. Return 1 if it was awaited and did not succeed."""
     run = await start(client, path_of("jobs", args.job, "run"), _wish(args), job=args.job)
     waits = _waits(run)
     if not (args.wait or args.wait_workflow or args.follow):
@@ -191,7 +189,6 @@ def _result_lines(run: dict[str, Any]) -> list[str]:
 
 
 def add_verb_try(verbs: Verbs[Any]) -> None:
-    """Add `try`."""
     trying = add_verb(
         verbs,
         "try",
@@ -213,7 +210,7 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
 
 
 async def try_job(client: Client, args: argparse.Namespace) -> int:
-    """Run a definition once; returns 1 when it did not succeed."""
+    """Start a test run and stream its logs. Return 1 if it did not succeed."""
     run = await client.post(f"{path_of('jobs')}:try", await _tried(client, args))
     note(f"Test run {run['id']}:")
     await follow_run(client, run)
@@ -223,7 +220,7 @@ async def try_job(client: Client, args: argparse.Namespace) -> int:
 
 
 async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
-    """Return the definition that the arguments name. Raises Invalid and ConfigError."""
+    """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not is_job_file(args.file):
         job = await client.get(path_of("jobs", args.job)) if args.job else {}
         return {**job, "script": read_script(args.file)}
@@ -239,7 +236,7 @@ async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
 
 
 def _waits(run: dict[str, Any]) -> str:
-    """Say what a run waits for before it may start; empty for nothing."""
+    """Describe what a run is waiting for; empty if it can start now."""
     name = f"Run {run['id']} of {words.cell(run['job'])}"
     if (run.get("approval") or {}).get("by") == "":
         return f"{name} is waiting for approval by another user."
@@ -250,7 +247,7 @@ def _waits(run: dict[str, Any]) -> str:
 
 
 def _wish(args: argparse.Namespace) -> dict[str, Any]:
-    """Return how the run is to be, as the API takes it."""
+    """Build the request body of a manual run."""
     key = args.idempotency_key or uuid.uuid4().hex
     body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": key}
     if args.param:

@@ -1,4 +1,4 @@
-"""`croncord job versions` and `restore`: what a job was, what changed, and back to it."""
+"""`croncord job versions` and `restore`: a job's version history and rollback."""
 
 import argparse
 from datetime import UTC, datetime
@@ -15,7 +15,6 @@ from croncord.errors import NotFound
 
 
 def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
-    """Add `versions` and `restore`."""
     versions = add_verb(
         verbs,
         "versions",
@@ -43,7 +42,7 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
 
 
 async def show_versions(client: Client, args: argparse.Namespace) -> None:
-    """Print the versions that are kept, newest first, or the changes of one."""
+    """Print the stored versions, newest first, or the changes in one version."""
     items = (await client.get(path_of("jobs", args.job, "versions")))["items"]
     if args.version is not None:
         found = next((item for item in items if item["version"] == args.version), None)
@@ -84,7 +83,6 @@ def _say_changes(version: dict[str, Any], *, is_oldest: bool) -> None:
 
 
 async def restore_version(client: Client, args: argparse.Namespace) -> None:
-    """Save an earlier definition again."""
     path = path_of("jobs", args.job, "versions", str(args.version), "restore")
     job = await client.post(path, repeatable=True)
     await say_saved(client, job, f"Restored version {args.version} of", as_json=args.json)

@@ -13,7 +13,6 @@ from croncord.domain.runs.approval_text import input_lines
 
 
 def add_verbs_approval(verbs: Verbs[Any]) -> None:
-    """Add `approve` and `reject`."""
     approve = add_verb(
         verbs,
         "approve",
@@ -66,7 +65,6 @@ async def approve_run(client: Client, args: argparse.Namespace) -> int:
 
 
 async def refuse_run(client: Client, args: argparse.Namespace) -> None:
-    """Refuse a run."""
     body = {"note": args.note}
     run = await client.post(path_of("runs", args.run, "refuse"), body, repeatable=True)
     _tell(run, "rejected", as_json=args.json)

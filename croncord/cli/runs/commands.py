@@ -1,4 +1,4 @@
-"""`croncord run`: what was launched, what came of it, its output, and ending it."""
+"""`croncord run`: list, inspect and kill runs."""
 
 import argparse
 from datetime import UTC, datetime
@@ -32,7 +32,6 @@ _SHOWN = 30
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `run` and its verbs."""
     verbs = add_noun(
         nouns, "run", "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals"
     )
@@ -76,7 +75,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 def add_run_filters(parser: argparse.ArgumentParser) -> None:
-    """Add the options that choose among runs."""
     parser.add_argument(
         "--state",
         action="append",
@@ -120,12 +118,11 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
 
 
 async def list_runs(client: Client, args: argparse.Namespace) -> None:
-    """Print the runs that match."""
     say_runs(await find_runs(client, args), as_json=args.json)
 
 
 async def find_runs(client: Client, args: argparse.Namespace) -> list[dict[str, Any]]:
-    """Return the runs that match the options, and long series of skipped ticks where they stand."""
+    """Return the matching runs, with one row in place of each long series of skipped runs."""
     names = ("job", "state", "reason", "node", "trigger")
     query = {name: getattr(args, name) for name in names} | await since_and_until(client, args)
     how = args.skipped or ("all" if args.json else "series")
@@ -140,7 +137,7 @@ async def find_runs(client: Client, args: argparse.Namespace) -> list[dict[str, 
 
 
 def _series_row(series: dict[str, Any]) -> dict[str, Any]:
-    """Return the line of the table that stands for a series of skipped ticks."""
+    """Return the table row that represents a series of skipped runs."""
     more = "over " if series["is_more"] else ""
     return {
         "id": f"{more}{series['count']} runs",
@@ -152,7 +149,6 @@ def _series_row(series: dict[str, Any]) -> dict[str, Any]:
 
 
 def say_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
-    """Print runs as a table, or as JSON."""
     if as_json:
         say_json(runs)
         return
@@ -171,7 +167,7 @@ def say_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
 
 
 def exit_words(run: dict[str, Any]) -> str:
-    """Return how the process ended: its exit status, or the signal that ended it."""
+    """Format the exit code or the terminating signal."""
     if run.get("signal"):
         return f"signal {run['signal']}"
     code = run.get("exit_code")
@@ -179,7 +175,6 @@ def exit_words(run: dict[str, Any]) -> str:
 
 
 async def show_run(client: Client, args: argparse.Namespace) -> None:
-    """Print one run."""
     run = await client.get(path_of("runs", args.run))
     if args.json:
         say_json(run)
@@ -196,7 +191,7 @@ async def show_run(client: Client, args: argparse.Namespace) -> None:
 
 
 def summary(run: dict[str, Any]) -> str:
-    """Return one sentence about a run."""
+    """Summarize a run in one sentence."""
     state = str(run["state"])
     sentence = f"{words.cell(run['job'])} {paint(state.replace('_', ' '), state_colour(state))}"
     if run.get("reason"):
@@ -283,7 +278,7 @@ def _kill_words(kill: dict[str, Any] | None, now: datetime) -> str:
 
 
 async def kill_run(client: Client, args: argparse.Namespace) -> int:
-    """Ask for the end of a run; with --wait return when it has ended."""
+    """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
     body = {} if args.grace is None else {"grace_seconds": args.grace}
     run = await client.post(path_of("runs", args.run, "kill"), body, repeatable=True)
     if args.wait:

@@ -1,7 +1,7 @@
-"""The output of a run as it comes, byte for byte, through lost connections and dead nodes.
+"""Streaming of a run's logs that survives lost connections and node failures.
 
-It is read as events because their ids say where to go on: the next node that answers continues
-after the last byte that was seen.
+Logs are read as server-sent events, whose IDs let the next responding node resume after the last
+byte received.
 """
 
 import asyncio
@@ -22,13 +22,13 @@ from croncord.client.wire import Query, path_of
 from croncord.errors import CronCordError, NoLeader, NotReady, Unreachable
 
 _QUIET_SECONDS = 45
-"""A node says something every 15 seconds; one that is silent for three times that is gone."""
+"""Three times the 15-second keep-alive interval of a node."""
 _PAUSE_SECONDS = 0.25
 
 
 @dataclass(frozen=True)
 class Piece:
-    """Some output: bytes of one stream, or a remark of the system about what was left out."""
+    """Bytes of one log stream, or a system message about omitted bytes."""
 
     stream: str
     data: bytes
@@ -36,11 +36,11 @@ class Piece:
 
 @dataclass
 class Position:
-    """How far an output was read; kept over lost connections."""
+    """The read position in a log, preserved across reconnections."""
 
     last_id: str = ""
     cut_short: bool = False
-    """Whether it began and has no end, because what ran it was lost."""
+    """Whether the log started but has no end, because its writer was lost."""
 
 
 async def read_output(
@@ -53,10 +53,10 @@ async def read_output(
     tail: int | None = None,
     follow: bool = False,
 ) -> AsyncGenerator[Piece, None]:
-    """Yield the output of one attempt after `position`, moving that along.
+    """Yield the log of one attempt from `position` on, and advance `position`.
 
-    With `follow` until the attempt has ended, outlasting a minute in which no node answers.
-    Raises Unreachable after that, and what else the nodes report.
+    With `follow`, continue until the attempt finishes. Raises Unreachable if no node responds for a
+    minute, and any other error that a node reports.
     """
     query = {
         "attempt": attempt,
@@ -109,22 +109,21 @@ def _piece(event: Event) -> Piece:
 
 
 class _Patience:
-    """How long failures are borne: a minute once there was a connection, little before."""
+    """The retry time limit: a minute after a successful connection, and much less before."""
 
     def __init__(self) -> None:
         self._since: float | None = None
         self._connected = False
 
     def connected(self) -> None:
-        """Note that a node answered."""
         self._connected = True
 
     def renew(self) -> None:
-        """Note that something arrived: the outage is over."""
+        """Reset the outage timer after data has arrived."""
         self._since = None
 
     def spend(self, failure: CronCordError) -> None:
-        """Note a failure; raises it when it has lasted too long."""
+        """Record a failure, and raise it if the outage has lasted too long."""
         now = time.monotonic()
         if self._since is None:
             self._since = now

@@ -1,4 +1,4 @@
-"""`croncord run logs`: the output of a run on standard output, byte for byte."""
+"""`croncord run logs`: print the logs of a run to standard output, byte for byte."""
 
 import argparse
 from contextlib import aclosing
@@ -15,7 +15,6 @@ from croncord.client.wire import path_of
 
 
 def add_verb_log(verbs: Verbs[Any]) -> None:
-    """Add `logs`."""
     log = add_verb(
         verbs,
         "logs",
@@ -45,7 +44,6 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
 
 
 async def show_log(client: Client, args: argparse.Namespace) -> None:
-    """Print the output of a run."""
     attempt = args.attempt
     if attempt is None:
         attempt = (await client.get(path_of("runs", args.run)))["attempt"]
@@ -60,13 +58,13 @@ async def show_log(client: Client, args: argparse.Namespace) -> None:
 
 
 async def follow_run(client: Client, run: dict[str, Any]) -> None:
-    """Print a run's output while it comes, through all its attempts."""
+    """Stream a run's logs through all its attempts."""
     await _copy(client, run["id"], run["attempt"], Position(), stream=None, follow=True)
     await follow_retries(client, run["id"], run["attempt"], stream=None)
 
 
 async def follow_retries(client: Client, run_id: str, attempt: int, stream: str | None) -> None:
-    """Print the output of the attempts after that one, until there are no more."""
+    """Stream the logs of all attempts after the given one."""
     while True:
         following = await wait_for_attempt_after(client, run_id, attempt)
         if following is None:
@@ -96,7 +94,7 @@ async def _copy(
 async def _copy_tail(
     client: Client, args: argparse.Namespace, attempt: int, position: Position
 ) -> None:
-    """Print the last lines that there are now; nodes send whole pieces, so more may have come."""
+    """Print the current last lines. Nodes send whole chunks, so the excess is trimmed here."""
     pieces = [
         piece
         async for piece in read_output(
@@ -108,9 +106,9 @@ async def _copy_tail(
 
 
 def last_lines(pieces: list[Piece], lines: int) -> list[Piece]:
-    """Return the end of the output with that many lines; an unfinished one at the end counts.
+    """Return the last `lines` lines of a log. An unterminated last line counts.
 
-    Remarks are kept when they are in between.
+    System messages between those lines are kept.
     """
     if lines == 0:
         return []
@@ -119,7 +117,7 @@ def last_lines(pieces: list[Piece], lines: int) -> list[Piece]:
     for piece in reversed(pieces):
         data = piece.data
         if piece.stream != "system" and data:
-            # The break that ends the last line begins none.
+            # A final newline does not start another line.
             searched = len(data) - 1 if at_end and data.endswith(b"\n") else len(data)
             at_end = False
             breaks = data.count(b"\n", 0, searched)

@@ -1,4 +1,4 @@
-"""Asking for a run, with the files that its job asks for."""
+"""Submission of a run request, with upload of its input files."""
 
 from pathlib import Path
 from typing import Any
@@ -11,7 +11,7 @@ from croncord.domain.jobs.parameters import JSON_FIELD
 
 
 async def start(client: Client, path: str, body: dict[str, Any], *, job: str) -> Any:
-    """Post how to start a run; returns it. A value `@PATH` is a file where the job asks for one."""
+    """Request a run and return it. For a file parameter, the value `@PATH` uploads that file."""
     values: dict[str, str] = body.get("parameters", {})
     files: dict[str, str | Path] = {}
     if any(value.startswith("@") for value in values.values()):

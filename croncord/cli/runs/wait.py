@@ -13,13 +13,13 @@ from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.outcome import describe_states, worst_state
 
 OUTAGE_SECONDS = 60
-"""How long a wait goes on while no node answers."""
+"""How long to keep waiting while no node responds."""
 _FIRST_PAUSE_SECONDS = 0.2
 _LONGEST_PAUSE_SECONDS = 2.0
 
 
 async def watch(client: Client, path: str) -> AsyncGenerator[dict[str, Any], None]:
-    """Yield the resource at `path` at growing intervals, forever."""
+    """Poll the resource at `path` forever, at growing intervals."""
     pause = _FIRST_PAUSE_SECONDS
     while True:
         yield await client.get(path, outlast_seconds=OUTAGE_SECONDS)
@@ -28,7 +28,7 @@ async def watch(client: Client, path: str) -> AsyncGenerator[dict[str, Any], Non
 
 
 async def wait_until_ended(client: Client, run_id: str) -> dict[str, Any]:
-    """Return the run once nothing more will happen to it."""
+    """Return the run once it is in a final state."""
     async with aclosing(watch(client, path_of("runs", run_id))) as states:
         async for run in states:
             if has_ended(run):
@@ -79,7 +79,7 @@ async def outcome_of(client: Client, run: dict[str, Any]) -> dict[str, Any]:
 
 
 async def wait_for_attempt_after(client: Client, run_id: str, attempt: int) -> int | None:
-    """Return the number of the next attempt once there is one, None when there will be none."""
+    """Wait for the next attempt and return its number; None if the run finishes without one."""
     async with aclosing(watch(client, path_of("runs", run_id))) as states:
         async for run in states:
             if run["attempt"] > attempt:
@@ -95,5 +95,4 @@ def has_ended(run: dict[str, Any]) -> bool:
 
 
 def succeeded(run: dict[str, Any]) -> bool:
-    """Whether the run did what was asked."""
     return bool(run["state"] == RunState.SUCCEEDED)

@@ -1,6 +1,7 @@
-"""`croncord cluster recover`: going on alone when a majority of the disks is gone for good.
+"""`croncord cluster recover`: continue as the only voter after permanent loss of quorum.
 
-No program may decide this: what only the lost nodes held may have been confirmed to somebody.
+This must never be automatic: writes that only the lost nodes stored may have been acknowledged to
+clients.
 """
 
 import argparse
@@ -39,7 +40,7 @@ data (see `croncord cluster join-token` and `croncord join --replace-data`)."""
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `cluster`, its verbs that ask a running node, and those for a stopped one."""
+    """Add `cluster`, with its subcommands for running and for stopped nodes."""
     verbs = cluster.add_parser(nouns)
     verb = verbs.add_parser(
         "recover",
@@ -61,9 +62,12 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 def recover(args: argparse.Namespace) -> int:
-    """Say what will be lost, have it confirmed, do it. Raises ConfigError, StoreError, Conflict."""
+    """Print what will be lost, ask for confirmation and recover.
+
+    Raises ConfigError, StoreError, Conflict.
+    """
     named = {"data_dir": args.data_dir, "name": args.name}
-    # Without the other members: nothing listens here, so no address and no secret is needed.
+    # Omit the other members: this command does not listen, so it needs no address or secret.
     settings = load_settings(
         named,
         {},
@@ -103,7 +107,7 @@ def recover(args: argparse.Namespace) -> int:
 
 
 def _addresses(settings: Settings, standing: DataDir) -> dict[str, str]:
-    """Return the web addresses of the other members, as given and as last known."""
+    """Return the configured and last known URLs of the other members."""
     record = standing.record()
     given = {peer.name: peer.http for peer in settings.peers if peer.name != settings.name}
     return given | dict(zip(record.members, record.urls, strict=False))

@@ -8,7 +8,7 @@ from croncord.domain.model import Node
 
 
 def join_token_commands(nodes: Iterable[Node]) -> list[str]:
-    """Return one shell line per node, members first. Ephemeral workers that are alike share one."""
+    """Return one shell line per node, members first. Identical ephemeral workers share one."""
     ordered = sorted(nodes, key=lambda node: (node.role == "worker", node.name))
     return list(dict.fromkeys(map(_command, ordered)))
 
@@ -31,7 +31,7 @@ def _command(node: Node) -> str:
 
 
 def own_settings(node: Node) -> str:
-    """Return the settings of a node that no join token can give it, in TOML notation."""
+    """Return the node's settings that a join token cannot provide, in TOML notation."""
     settings = {
         "label": _labels(node) if node.role != "worker" else [],
         "max_runs": node.max_runs,

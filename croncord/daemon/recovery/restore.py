@@ -1,7 +1,7 @@
-"""`croncord cluster restore`: a new cluster begins with the state of a backup.
+"""`croncord cluster restore`: create a new cluster from a backup.
 
-The first node of the new cluster is made from the file, while it does not run; the others join it with
-empty disks. Nothing of the file is launched: see `croncord.state.restoring`.
+The first node is restored while it is stopped; the others join it with empty data directories. No
+run from the backup is started; see `Restoring`.
 """
 
 import argparse
@@ -58,7 +58,6 @@ Never run the old cluster and the restored cluster at the same time: both would 
 
 
 def add_restore(verbs: Verbs[Any]) -> None:
-    """Add the verb `restore`."""
     verb = verbs.add_parser(
         "restore",
         help="restore a backup into a new cluster (run on a stopped node with an empty data directory)",
@@ -123,7 +122,7 @@ def add_restore(verbs: Verbs[Any]) -> None:
 
 
 def restore(args: argparse.Namespace) -> int:
-    """Check all of the file, then make the node. Raises ConfigError, Conflict, StoreError."""
+    """Verify the whole backup, then create the node. Raises ConfigError, Conflict, StoreError."""
     with Progress("backup") as progress:
         state, reader = check_backup(args.file, progress.tell)
     header = reader.header
@@ -180,7 +179,7 @@ def restore(args: argparse.Namespace) -> int:
 
 
 class _GivenSecrets(NamedTuple):
-    """The cluster secrets in the files that the user specified, which only root may be able to read."""
+    """Cluster secrets from the user's files, which may be readable only by root."""
 
     own: bytes | None
     old: bytes | None
@@ -259,7 +258,7 @@ def _restore_ca(header: Header, standing: DataDir, secret: bytes) -> bool:
 
 
 def _reseal(state: ClusterState, old: SecretVault, own: SecretVault) -> None:
-    """Seal anew what the old key opens; anything else has to be set again."""
+    """Re-encrypt the values that use the old key. The user must set any others again."""
     for name, sealed, key_id in list(sealed_values(state)):
         if key_id == old.key_id:
             again = own.seal(name, old.open(name, sealed))
@@ -320,7 +319,7 @@ async def _make(
 
 
 def _nodes(settings: Settings, now: datetime) -> list[Node]:
-    """Return the machines that may come in: this one first."""
+    """Return the nodes that may join the restored cluster, this one first."""
     known = {peer.name: (peer.http, peer.raft) for peer in settings.peers}
     own = {settings.name: (settings.http_url, settings.raft_address)}
     return [

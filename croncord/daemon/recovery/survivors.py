@@ -1,4 +1,4 @@
-"""Whether the other members of a cluster live, asked by a node that is stopped."""
+"""Probe of the other members from a stopped node, before a recovery."""
 
 import asyncio
 from collections.abc import Mapping
@@ -13,8 +13,8 @@ ANSWER_SECONDS: Final = 5.0
 
 
 async def look_for(members: Mapping[str, str]) -> dict[str, bool]:
-    """Return who answers at the given web addresses, and whether each says that its cluster works."""
-    # Anybody may ask this, so no secret is sent, and there is nothing to prove on either side.
+    """Return the members that respond, each with whether it reports itself as ready."""
+    # The endpoint is public and no secret is sent, so neither side is authenticated.
     connector = aiohttp.TCPConnector(ssl=False)
     timeout = aiohttp.ClientTimeout(total=ANSWER_SECONDS)
     async with aiohttp.ClientSession(
@@ -26,7 +26,7 @@ async def look_for(members: Mapping[str, str]) -> dict[str, bool]:
 
 
 async def _is_ready(session: aiohttp.ClientSession, url: str) -> bool | None:
-    """Return whether the node is a member of a led cluster; None when no node answers."""
+    """Return whether the node's cluster has a leader; None if the node does not respond."""
     try:
         async with session.get(URL(url) / "readyz", allow_redirects=False) as answer:
             return bool((await answer.json())["ready"])
@@ -35,7 +35,7 @@ async def _is_ready(session: aiohttp.ClientSession, url: str) -> bool | None:
 
 
 def check_majority_is_lost(own: str, voters: frozenset[str], alive: Mapping[str, bool]) -> None:
-    """Raise Conflict when the cluster works, or would as soon as this node is started."""
+    """Raise Conflict if the cluster has a quorum, or would have one once this node starts."""
     if led := sorted(name for name, is_ready in alive.items() if is_ready):
         raise Conflict(
             f"the cluster is working and has a leader ({_list(led)}); nothing was changed",

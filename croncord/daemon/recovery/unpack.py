@@ -1,4 +1,4 @@
-"""A backup put onto an empty disk: first read through as a whole, then written part by part."""
+"""Restore of a backup into an empty data directory: one pass to verify, one to write."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ from croncord.state.restoring import Restoring, on_disk_of
 from croncord.state.state import ClusterState
 
 PARTS: Final = ("raft", "ledger", "logs", "audit")
-"""Directories of a data directory that a restore makes."""
+"""The subdirectories that a restore creates."""
 OTHER_TRACES: Final = ("cluster.json", "removed.json", "introduced", "agent.journal", "runs")
 _SEALS_AT_ONCE: Final = 200
 
@@ -33,14 +33,14 @@ _entries = msgspec.msgpack.Decoder(list[AuditEntry])
 _piece = msgspec.msgpack.Decoder(OutputPiece)
 
 Tell = Callable[[float, str], None]
-"""Shows how much of a pass over the file is done, and what is being done."""
+"""Progress callback: the completed fraction of a pass, and the name of the pass."""
 
 
 def check_backup(path: Path, tell: Tell) -> tuple[ClusterState, BackupReader]:
-    """Read all of a file; returns the state in it and what was counted.
+    """Verify a whole backup, and return its state and the reader with its counts.
 
-    Raises StoreError, with nothing changed anywhere, when it is damaged, cut short, or holds what
-    this version does not know.
+    Changes nothing. Raises StoreError if the file is corrupted, truncated or has content that this
+    version does not know.
     """
     reader = BackupReader(str(path))
     try:
@@ -77,7 +77,7 @@ def _frames(file: BinaryIO, reader: BackupReader, tell: Tell, doing: str) -> Ite
 
 
 def _state_parts(frames: Iterable[Frame]) -> Iterator[bytes]:
-    """Yield the parts of the state; everything else must be readable too."""
+    """Yield the parts of the state, and check that the other frames can be decoded."""
     for frame in frames:
         if frame.kind == "state":
             yield frame.body
@@ -90,19 +90,19 @@ def _state_parts(frames: Iterable[Frame]) -> Iterator[bytes]:
 
 
 def used_parts(data_dir: Path) -> list[str]:
-    """Return what shows that a node has run on a data directory."""
+    """Return the entries that show that a node has used the data directory."""
     return [name for name in (*PARTS, *OTHER_TRACES) if (data_dir / name).exists()]
 
 
 def clean(data_dir: Path) -> None:
-    """Remove what an interrupted restore has made."""
+    """Delete the files of an interrupted restore."""
     for name in PARTS:
         shutil.rmtree(data_dir / name, ignore_errors=True)
     (data_dir / RESTORING).unlink(missing_ok=True)
 
 
 class Unpacking:
-    """The stores of a node that does not run yet, while a backup is written into them."""
+    """Writes a backup into the stores of a stopped node."""
 
     def __init__(self, data_dir: Path, name: str, *, output_bytes: int) -> None:
         self._data_dir = data_dir
@@ -111,30 +111,30 @@ class Unpacking:
         self._sealing: set[asyncio.Task[object]] = set()
 
     async def open(self) -> None:
-        """Make the stores. Raises StoreError."""
+        """Create the stores. Raises StoreError."""
         self._logs = await LogStore.start(self._data_dir / "logs", disk_bytes=self._output_bytes)
         self._ledger = await RunLedger.start(self._data_dir / "ledger")
         self._audit = await AuditLog.start(self._data_dir / "audit")
 
     async def close(self) -> None:
-        """Have everything on disk."""
+        """Flush and close the stores."""
         await self._audit.stop()
         await self._ledger.stop()
         await self._logs.stop()
 
-    # What the transformation of the state asks for: `croncord.state.restoring.History`
+    # The `History` protocol, which `Restoring` uses
 
     def row(self, run_id: str) -> Run | None:
-        """Return the row of a run that ended."""
+        """Return the record of a finished run."""
         return self._ledger.get(run_id)
 
     def holds(self, run_id: str, attempt: int) -> bool:
-        """Whether the output of an attempt is here as a whole."""
+        """Return whether the attempt's complete log is stored."""
         status = self._logs.status(LogKey(run_id, attempt))
         return status is not None and status.complete
 
     async def unpack(self, file: BinaryIO, tell: Tell) -> None:
-        """Write output, rows and audit trail. Raises StoreError."""
+        """Write the logs, run records and audit log. Raises StoreError."""
         reader = BackupReader(file.name)
         for frame in _frames(file, reader, tell, "writing"):
             if frame.kind == "output":
@@ -162,13 +162,13 @@ class Unpacking:
                 await self._sealed()
 
     async def _sealed(self) -> None:
-        """Wait until what was sealed is on the disk: many outputs share one commit."""
+        """Wait until the closed logs are on disk. Many logs share one commit."""
         while self._sealing:
             done, self._sealing = self._sealing, set()
             await asyncio.gather(*done)
 
     async def keep(self, rows: Sequence[Run]) -> None:
-        """Write rows."""
+        """Write and flush run records."""
         if rows:
             self._ledger.put(rows)
             await self._ledger.flush()
@@ -176,7 +176,7 @@ class Unpacking:
     async def transform(
         self, restoring: Restoring, state: ClusterState, header: Header, entry: AuditEntry
     ) -> None:
-        """Run the steps of the restore and write what they close, and who restored."""
+        """Run the restore steps, and write their run records and the restore's audit entry."""
         waiting: list[Run] = []
         for rows in restoring.steps():
             waiting += rows

@@ -31,7 +31,7 @@ from croncord.net.addresses import (
 from croncord.node.host.listeners import own_addresses
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"
-"""An address for documentation (RFC 5737). It only selects a route; nothing is sent to it."""
+"""A documentation address (RFC 5737). It only selects a route; nothing is sent to it."""
 _EXAMPLES = """examples:
   croncord cluster init
       create a CA, write the configuration and start the service
@@ -45,7 +45,6 @@ alone or was restored from a backup. Add other hosts with `croncord cluster join
 
 
 def add_init(verbs: Verbs[Any]) -> None:
-    """Add the verb `init`."""
     verb = verbs.add_parser(
         "init",
         help="set up this host as the first member of a cluster, with TLS, and start the service",
@@ -70,7 +69,7 @@ def add_init(verbs: Verbs[Any]) -> None:
 
 
 def init(args: argparse.Namespace) -> int:
-    """Write the settings that are missing, and start the node. Raises ConfigError, Conflict."""
+    """Write the missing settings and start the node. Raises ConfigError, Conflict."""
     host = HostSetup(args)
     host.standing.check_not_removed()
     if (record := host.standing.record()).role is not None and (record.urls or record.members):
@@ -90,7 +89,10 @@ def init(args: argparse.Namespace) -> int:
 
 
 def _is_set_up(host: HostSetup) -> bool:
-    """Whether other nodes may depend on this one. Raises Conflict if the file lacks its settings."""
+    """Return whether other nodes may depend on this one.
+
+    Raises Conflict if they may, but the configuration file lacks the node's settings.
+    """
     if not host.standing.has_journal:
         return False
     last_raft = host.standing.place().identity.raft
@@ -107,7 +109,7 @@ def _is_set_up(host: HostSetup) -> bool:
 
 
 def _is_reachable(present: dict[str, Any]) -> bool:
-    """Whether the settings let other hosts connect."""
+    """Return whether the settings let other hosts connect."""
     raft = str(present.get("raft", f"localhost:{RAFT_PORT}"))
     return not is_loopback(split_address(raft, "raft")[0])
 
@@ -148,7 +150,7 @@ def _default_host(settings: dict[str, Any]) -> str:
 
 
 def _addresses(given: str, settings: dict[str, Any]) -> Changes:
-    """Return the settings with which other hosts reach this node at that host; ports are kept."""
+    """Return the address settings that make this node reachable at `given`, on the same ports."""
     name = given.strip().removeprefix("[").removesuffix("]")
     listen = _listen_host(name)
     public = f"[{name}]" if ":" in name else name
@@ -163,7 +165,7 @@ def _addresses(given: str, settings: dict[str, Any]) -> Changes:
 
 
 def _listen_host(name: str) -> str:
-    """Return where to listen: a DNS name may resolve to loopback here, so it means all addresses."""
+    """Return the listen address: a wildcard for a DNS name, which may resolve to loopback here."""
     try:
         address = ipaddress.ip_address(name)
     except ValueError:
@@ -201,7 +203,7 @@ def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
 
 
 async def _setup_link(host: HostSetup) -> str | None:
-    """Return a link that creates the first admin; None if the cluster has users."""
+    """Return a link that creates the first admin, or None if the cluster has users."""
     async with host.local_client() as client:
         if (await client.get(path_of("users")))["items"]:
             return None

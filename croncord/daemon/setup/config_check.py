@@ -1,4 +1,4 @@
-"""`croncord serve --check-config`: looks at everything that a start needs, and starts nothing."""
+"""`croncord serve --check-config`: run the startup checks without starting the node."""
 
 import contextlib
 import errno
@@ -25,15 +25,15 @@ from croncord.text.os_errors import cannot_listen
 
 
 def obstacles(settings: Settings) -> list[CronCordError]:
-    """Return each reason for which a node would not start with these settings.
+    """Return every error that would prevent a node from starting with these settings.
 
-    For root, the files of a service that is not root are checked as the user of that service.
+    If root runs this for a non-root service, files are checked as the service user.
     """
     user = other_service_user(settings.data_dir)
     with acting_as(user) if user else contextlib.nullcontext():
         found = _failures([partial(check_access, settings.data_dir)])
         found = found or _failures(_file_checks(settings))
-    if settings.role != "worker":  # a worker has no address
+    if settings.role != "worker":  # a worker listens on no port
         found += _failures(
             [
                 partial(_check_address, settings.data_dir, "http", settings.http),
@@ -93,7 +93,7 @@ def _check_data_dir(data_dir: Path) -> None:
 
 
 def _check_address(data_dir: Path, setting: Literal["http", "raft"], address: str) -> None:
-    """Raise ConfigError when a node cannot have its address; that it has it now is fine."""
+    """Raise ConfigError if the address cannot be bound, unless this node already listens on it."""
     host, port = split_address(address, setting)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
@@ -106,7 +106,7 @@ def _check_address(data_dir: Path, setting: Literal["http", "raft"], address: st
                     door.bind(where)
                 except OSError as error:
                     is_taken = error.errno == errno.EADDRINUSE
-                    # A node that runs holds the lock of its data directory.
+                    # A running node holds the lock on its data directory.
                     if not is_taken or not is_held_through(data_dir / "lock", str(where[0]), port):
                         raise
     except OSError as error:

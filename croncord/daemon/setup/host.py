@@ -40,7 +40,7 @@ Changes = dict[str, Any]
 
 
 def add_setup_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options that both commands have."""
+    """Add the options that `cluster init` and `join` share."""
     add = parser.add_argument
     add("--name", help="name of this node (default: the host name)")
     add("--label", action="append", metavar="KEY=VALUE", help="node label; repeatable")
@@ -81,7 +81,7 @@ class HostSetup:
     """The configuration file, the data directory and the service of this host's node."""
 
     def __init__(self, args: argparse.Namespace) -> None:
-        """Read the present state, and change nothing. Raises ConfigError."""
+        """Read the current state without changing anything. Raises ConfigError."""
         self._args = args
         self.config_file: Path = args.config.absolute()
         self.present = self._read_config()
@@ -116,7 +116,7 @@ class HostSetup:
         return path
 
     def tls_in_use(self) -> TlsKind:
-        """Return how this member uses TLS, also if it was started with options instead of the file."""
+        """Return this member's TLS setup, even if it came from options instead of the file."""
         if (configured := tls_kind(self.present)) != "no TLS":
             return configured
         required_tls = (self.data_dir / "ca.pem").exists()
@@ -125,7 +125,10 @@ class HostSetup:
         return "its own certificate" if required_tls else "no TLS"
 
     def keeping_tls(self, changes: Changes) -> Changes:
-        """Return the changes for a member of a running cluster. Raises Conflict if they alter its TLS."""
+        """Return the changes for a member of a running cluster.
+
+        Raises Conflict if they alter TLS.
+        """
         in_use = self.tls_in_use()
         changes = ({"tls_auto": True} if in_use == "automatic TLS" else {}) | changes
         if (wanted := tls_kind(self.present | changes)) != in_use:
@@ -147,7 +150,10 @@ class HostSetup:
         return changes
 
     def settings_with(self, changes: Changes, *, data_dir: Path | None = None) -> Settings:
-        """Return the settings that these changes lead to. Raises ConfigError if they are invalid."""
+        """Return the settings with these changes applied.
+
+        Raises ConfigError if they are invalid.
+        """
         self._with_copies(changes)  # fails now if a file cannot be read
         merged = self.present | changes | {"data_dir": str(data_dir or self.data_dir)}
         settings = load_settings(merged, {}, None, place_of=place_of)
@@ -189,7 +195,7 @@ class HostSetup:
         note(f"Wrote {self.config_file}.")
 
     def _write_config(self, values: Changes) -> None:
-        """Keep the file's owner and mode, unless all users could then read a join token."""
+        """Write the file, keeping its owner and mode unless that would expose a join token."""
         path, text, owner, mode = self.config_file.resolve(), "", (0, self.user.pw_gid), 0o640
         if path.exists():
             text, status = read_text(path), path.stat()
@@ -229,7 +235,7 @@ class HostSetup:
                 yield
 
     def _hand_over_data_dir(self) -> None:
-        """Give the node's user a new data directory, or the files that root has left in it."""
+        """Create the data directory if needed, and chown root's files in it to the node's user."""
         self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         if os.geteuid() == owner_of(self.data_dir).pw_uid == 0 and self.user.pw_uid != 0:
             owner = f"{self.user.pw_uid}:{self.user.pw_gid}"
@@ -242,7 +248,7 @@ class HostSetup:
         return Client(find_connection(None, None, environment))
 
     def start(self) -> str:
-        """Start the service, and return its status when the node is ready; empty without a service."""
+        """Start the service and return its status once the node is ready; empty without a service."""
         if self.service is None:
             return ""
         if self.service.is_stopped:
@@ -266,7 +272,6 @@ class HostSetup:
 
 
 def tls_kind(settings: Mapping[str, Any]) -> TlsKind:
-    """Return how a member with these settings uses TLS."""
     if settings.get("tls_auto"):
         return "automatic TLS"
     return "its own certificate" if settings.get("tls_cert") else "no TLS"

@@ -57,7 +57,6 @@ and waits until the node is ready. It is safe to repeat."""
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `join`, a command without a verb."""
     parser = nouns.add_parser(
         "join",
         help="add this host to a cluster and start the service",
@@ -131,7 +130,7 @@ def _token(args: argparse.Namespace) -> str:
 
 def _urls(given: list[str]) -> list[str]:
     if not given or not all(url.startswith(("http://", "https://")) for url in given):
-        # The argument is not repeated: it could be the token.
+        # The error does not echo the argument, because it could be the token.
         raise ConfigError(
             "expected the URL of a member, which starts with https:// or http://",
             hint="`croncord cluster join-token --format join` on a member prints the whole command, "
@@ -141,7 +140,7 @@ def _urls(given: list[str]) -> list[str]:
 
 
 def _is_in_cluster(host: HostSetup, urls: list[str]) -> bool:
-    """Whether this host has a node of the cluster at those URLs, as far as the host knows."""
+    """Return whether the data directory belongs to the cluster at those URLs."""
     cluster_id, record = asyncio.run(cluster_id_at(urls)), host.standing.record()
     if record.joins_anew and not host.standing.has_journal:  # such as a deregistered worker
         return False
@@ -189,7 +188,7 @@ def _check_nothing_is_lost(host: HostSetup) -> None:
 
 
 async def _contents(host: HostSetup) -> str:
-    """Return why the cluster of a single member counts as used; empty if it is unused."""
+    """Return why a single-member cluster counts as used; empty if it is unused."""
     unknown = "and it is not running, so its contents cannot be checked"
     if host.service is None or host.service.is_stopped:
         return unknown
@@ -223,7 +222,7 @@ def _joining_changes(host: HostSetup, urls: list[str], token: str) -> Changes:
 
 
 def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
-    # The name and the addresses in the present data directory must not become defaults.
+    # The name and addresses in the existing data directory must not become defaults.
     empty = host.data_dir / secrets.token_hex(8)
     settings = host.settings_with(changes | {"join_token": token}, data_dir=empty)
     host.check_can_save()
@@ -250,7 +249,7 @@ def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
 
 
 def _check_certificate(settings: Settings, answer: JoinAnswer) -> None:
-    """Raise ConfigError if the cluster's CA, which is only known now, did not sign the certificate."""
+    """Raise ConfigError if the CA in the join response did not sign this node's certificate."""
     if settings.tls_cert is None or not answer.certificate_authority:
         return
     with tempfile.TemporaryDirectory() as directory:

@@ -1,4 +1,4 @@
-"""File ownership in the data directory, for commands that root runs on behalf of a node's user."""
+"""File ownership in the data directory, for commands that root runs for a node's user."""
 
 import contextlib
 import importlib
@@ -22,7 +22,7 @@ _IMPORTED_ON_DEMAND: Final = (
     "concurrent.futures.thread",
     "lmdb._envid",
 )
-"""The other user may be unable to read this installation, for example under /root."""
+"""Imported before switching users, who may be unable to read an installation under /root."""
 _STORES: Final = ("raft", "ledger", "logs", "audit")
 _WRITTEN: Final = ("lock", "agent.journal", "runs", *_STORES)
 _READ: Final = (
@@ -53,7 +53,7 @@ def owner_of(data_dir: Path) -> pwd.struct_passwd:
 
 
 def unit_user(name: str) -> pwd.struct_passwd | None:
-    """Return the user that a unit's `User=` names, root if it is empty; None if there is none."""
+    """Return the user in a unit's `User=`: root if it is empty, None if it does not exist."""
     name = name or "0"
     try:
         return pwd.getpwuid(int(name)) if name.isdecimal() else pwd.getpwnam(name)
@@ -62,7 +62,7 @@ def unit_user(name: str) -> pwd.struct_passwd | None:
 
 
 def service_user(data_dir: Path) -> pwd.struct_passwd | None:
-    """Return the user of croncord.service, if root asks and the service uses this data directory."""
+    """Return the user of croncord.service, if called as root and the service uses `data_dir`."""
     if os.geteuid() != 0:
         return None
     try:
@@ -82,7 +82,7 @@ def service_user(data_dir: Path) -> pwd.struct_passwd | None:
 
 
 def other_service_user(data_dir: Path) -> pwd.struct_passwd | None:
-    """Return the user of croncord.service, if root asks and that other user owns the directory."""
+    """Return `service_user` if that user is not root and owns the directory."""
     try:
         owner = data_dir.stat().st_uid
     except OSError:
@@ -92,7 +92,7 @@ def other_service_user(data_dir: Path) -> pwd.struct_passwd | None:
 
 
 def check_not_started_by_root(data_dir: Path, arguments: Sequence[str]) -> None:
-    """Raise ConfigError if root starts by hand the node of a service that is not root."""
+    """Raise ConfigError if root manually starts the node of a non-root service."""
     if "NOTIFY_SOCKET" in os.environ or owner_of(data_dir).pw_uid == 0:
         return
     if user := other_service_user(data_dir):
@@ -126,13 +126,13 @@ def check_access(data_dir: Path) -> None:
 
 
 def checked_place_of(data_dir: Path) -> KnownPlace:
-    """Return `place_of`, after `check_access`: loading the settings reads the directory first."""
+    """Run `check_access`, then `place_of`: loading the settings already reads the directory."""
     check_access(data_dir)
     return place_of(data_dir)
 
 
 def _needed(data_dir: Path) -> Iterator[tuple[Path, int]]:
-    """Yield the files of a node with the access that it needs, each directory before its entries."""
+    """Yield a node's files with their required access mode, each directory before its entries."""
     yield data_dir, os.R_OK | os.W_OK
     for names, mode in ((_WRITTEN, os.R_OK | os.W_OK), (_READ, os.R_OK)):
         for name in names:
@@ -160,11 +160,11 @@ def _has_capabilities() -> bool:
 
 @contextlib.contextmanager
 def acting_as(user: pwd.struct_passwd) -> Iterator[None]:
-    """Take the effective user ID and the groups of `user`, in all threads. Does nothing unless root.
+    """Switch all threads to the effective user ID and groups of `user`, if running as root.
 
     New files then belong to that user, and no symbolic link is followed with root's permissions.
-    Open files that only root can read, and import modules, before entering. Start no program inside:
-    its real user ID would still be root.
+    Open files that only root can read, and import modules, before entering. Do not start programs
+    inside the block: their real user ID would still be root.
     """
     if os.geteuid() != 0 or user.pw_uid == 0 or not _has_capabilities():
         yield

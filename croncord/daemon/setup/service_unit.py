@@ -1,4 +1,4 @@
-"""The systemd unit that runs a node as it was started by hand: `croncord serve … --print-unit`."""
+"""Generation of the systemd unit, for `croncord serve … --print-unit`."""
 
 import os
 import pwd
@@ -15,11 +15,11 @@ from croncord.tls.trust import CA_VARIABLES
 
 OPTION: Final = "--print-unit"
 WRONG_SETTINGS: Final = 78
-"""Exit status of `serve` when its settings are wrong: EX_CONFIG of sysexits.h."""
+"""Exit status of `serve` for invalid settings: EX_CONFIG in sysexits.h."""
 ENVIRONMENT_FILE: Final = Path("/etc/croncord/environment")
 """Optional variables for the service. Only systemd reads it, so root can own it with mode 0600."""
 _DISK_REMEMBERS: Final = "CRONCORD_JOIN_TOKEN"
-"""Needed once, and a secret: it stays out of the unit."""
+"""Left out of the unit, because it is a secret and is needed only once."""
 
 _UNIT: Final = """[Unit]
 Description=CronCord node
@@ -59,12 +59,12 @@ WantedBy=multi-user.target"""
 
 
 def unit_of(arguments: Sequence[str], environment: Mapping[str, str]) -> str:
-    """Return a unit that runs `croncord` with all this, in this directory, as this user."""
+    """Return a unit that runs `croncord` with these arguments, as this user in this directory."""
     command = [*program(), *(each for each in arguments if each != OPTION)]
     settings = [f"CRONCORD_{field.upper()}" for field in Settings.__struct_fields__]
     kept = [name for name in settings if name in environment and name != _DISK_REMEMBERS]
     if os.geteuid() != 0 and "XDG_STATE_HOME" in environment:
-        kept.append("XDG_STATE_HOME")  # where the data lies when nothing else says it
+        kept.append("XDG_STATE_HOME")  # determines the default data directory
     variables = {name: environment[name] for name in kept} | network_environment(environment)
     for name in _with_credentials(environment):
         del variables[name]
@@ -107,7 +107,6 @@ def _with_credentials(environment: Mapping[str, str]) -> list[str]:
 def write_unit(
     command: Sequence[str], *, user: str, directory: Path, environment: Mapping[str, str]
 ) -> str:
-    """Return a unit that runs a node by this command line."""
     return _UNIT.format(
         command=" ".join(_quoted(word.replace("$", "$$")) for word in command),
         environment="".join(
@@ -122,7 +121,7 @@ def write_unit(
 
 
 def program() -> list[str]:
-    """Return how this program was called, whichever way it is installed."""
+    """Return the command that started this program, however it is installed."""
     called = Path(sys.argv[0]).absolute()
     if called.name == "__main__.py":
         return [sys.executable, "-m", "croncord"]
@@ -130,7 +129,7 @@ def program() -> list[str]:
 
 
 def _user() -> str:
-    """Return who asks. What `su` leaves in LOGNAME and USER is somebody else."""
+    """Return the effective user's name. After `su`, LOGNAME and USER may name another user."""
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
@@ -138,7 +137,7 @@ def _user() -> str:
 
 
 def _quoted(word: str) -> str:
-    """Write a word so that systemd reads it as it is: systemd.syntax(7), quoting."""
+    """Quote an argument for a unit file (systemd.syntax(7))."""
     word = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%")
     word = word.replace("\n", r"\n")
     return f'"{word}"' if not word or set(word) & set(" \t;'\"\\") else word

@@ -18,7 +18,7 @@ READY_SECONDS: Final = 120
 _QUIET_SECONDS: Final = 15
 _POLL_SECONDS: Final = 0.25
 _READY: Final = ("this node is the leader", "leader is ", "connected to ")
-"""How the status line of a ready member or worker begins."""
+"""Prefixes of the status line of a ready member or worker."""
 
 
 class SystemdService:

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What was done to the cluster, by whom, from where: an entry of the audit trail."""
+"""Audit log entries and filters."""
 
 from datetime import datetime
 from typing import Final
@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 KEPT_DAYS: Final = 400
-"""Older entries are deleted: a year, and time for a late audit."""
+"""Retention of audit entries: one year, plus time for a late audit."""
 ADMIN_TOKEN_ACTOR: Final = "token:admin"  # noqa: S105  # a name
 """The actor's name for the local admin token of any node."""
 
@@ -24,33 +24,34 @@ class ChainLink(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AuditEntry(msgspec.Struct, frozen=True, kw_only=True):
-    """One change that was agreed or refused."""
+    """A change that was applied or rejected."""
 
     index: int
-    """Of the command, in the order in which the cluster agreed."""
+    """Raft log index of the command."""
     at: datetime
     by: str
-    """`user:ada`, `token:deploy`, `node:n1`, `link:setup`, or empty for a node itself."""
+    """The actor: `user:ada`, `token:deploy`, `node:n1`, `link:setup`, or empty for a node
+    itself."""
     address: str
-    """Where the request came from; empty when it was no request."""
+    """Client address; empty if no request caused the entry."""
     action: str
     """A noun and a verb: `job.edit`, `token.create`."""
     subject: str
-    """`job:backup`, `user:ada`, `cluster`."""
+    """The affected object: `job:backup`, `user:ada`, `cluster`."""
     job_id: str = ""
-    """Of the job that it is about, if it is about one."""
+    """ID of the affected job, if any."""
     detail: str = ""
-    """What changed: names and digests; never a script, a password, a key or a secret."""
+    """The change, as names and digests; never a script, password, key or secret."""
     outcome: str = ""
-    """Empty when it was done, else why it was refused."""
+    """The reason for a rejection; empty on success."""
     chain: ChainLink | msgspec.UnsetType = msgspec.UNSET
     """Unset below feature level 4, so that the stored bytes equal those of older releases."""
 
 
 class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Which entries; empty fields match everything.
+    """A filter for audit entries. Empty fields match everything.
 
-    `by` and `subject` match with or without their kind, `action` also by its noun alone.
+    `by` and `subject` match with or without their kind prefix; `action` also matches by its noun.
     """
 
     since: datetime | None = None
@@ -60,7 +61,6 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
     action: str = ""
 
     def matches(self, entry: AuditEntry) -> bool:
-        """Whether the entry is one that is asked for."""
         return (
             (self.since is None or entry.at >= self.since)
             and (self.until is None or entry.at < self.until)

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The hash chain of the audit log. docs/audit.md specifies the hash for auditors: it must not change."""
+"""The audit log's hash chain. docs/audit.md specifies the hash, so it must not change."""
 
 import hashlib
 from datetime import datetime

@@ -55,7 +55,7 @@ def entry_json(entry: AuditEntry) -> dict[str, Any]:
 
 
 def parse_entry(line: bytes) -> AuditEntry:
-    """Read what `entry_json` returned; other fields are ignored. Raises ValueError."""
+    """Parse the JSON of `entry_json`, ignoring unknown fields. Raises ValueError."""
     read = _decoder.decode(line)
     times = [read.at, *([read.chain.previous_at] if read.chain else [])]
     if any(time.utcoffset() for time in times):

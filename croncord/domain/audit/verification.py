@@ -33,7 +33,7 @@ class Anchor(NamedTuple):
 
 
 def parse_anchor(text: str) -> Anchor:
-    """Read an anchor. Raises Invalid."""
+    """Parse `NUMBER:HASH`. Raises Invalid."""
     found = _ANCHOR.fullmatch(text.strip())
     if found is None:
         message = "must be NUMBER:HASH, as printed by `croncord audit verify`"
@@ -74,7 +74,7 @@ class _Segment:
 
 
 def defect(entry: AuditEntry, started_at: datetime | None) -> ChainProblem | None:
-    """Return what is wrong with an entry by itself, in a chain that started at that time."""
+    """Check a single entry of a chain that started at `started_at`, and return its problem."""
     if entry.chain is not msgspec.UNSET:
         if entry_hash(entry, entry.chain) != entry.chain.hash:
             return ChainProblem("changed", f"{_named(entry)} does not match its hash")
@@ -84,7 +84,7 @@ def defect(entry: AuditEntry, started_at: datetime | None) -> ChainProblem | Non
 
 
 class ChainCheck:
-    """Takes entries in any order. Its memory grows with the number of gaps, not of entries."""
+    """Verifies entries in any order. Memory grows with the number of gaps, not of entries."""
 
     def __init__(self, anchors: Iterable[Anchor], started_at: datetime | None) -> None:
         self._started_at = started_at
@@ -119,7 +119,6 @@ class ChainCheck:
         self._segments[segment.first.sequence] = segment
 
     def note(self, kind: ProblemKind, message: str) -> None:
-        """Add a problem to the report."""
         self._problem_count += 1
         if len(self._problems) < PROBLEMS_LISTED:
             self._problems.append(ChainProblem(kind, message))

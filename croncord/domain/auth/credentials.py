@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Who may come in, as the cluster holds it: roles, grants, users, tokens, links; and secrets. Frozen.
+"""Stored credentials and RBAC values: roles, grants, users, tokens, webhooks and secrets.
 
-What a role, a grant and a scope allow is decided in one place, `croncord.service.auth.rbac`.
+Only `croncord.service.auth.rbac` decides what a role, a grant or a scope allows.
 """
 
 from collections.abc import Collection, Mapping
@@ -39,25 +39,25 @@ class Grant(Value, frozen=True, kw_only=True):
     """An operator's jobs run on nodes with all of these labels, and name them in their target."""
 
     def covers(self, tags: Collection[str]) -> bool:
-        """Whether it is about a job with those tags."""
+        """Return whether the grant applies to a job with those tags."""
         return not self.tags or not set(self.tags).isdisjoint(tags)
 
     def lets_run(self, user: str, labels: Mapping[str, str]) -> bool:
-        """Whether a job may run as that user on all nodes with those labels."""
+        """Return whether a job may run as that user on all nodes with those labels."""
         targeted = {f"{key}={value}" for key, value in labels.items()}
         return self.allows_user(user) and targeted.issuperset(self.run_on)
 
     def allows_user(self, user: str) -> bool:
-        """Whether a job may run as that user on a node where it is not the daemon's user."""
+        """Return whether a job may run as that user on a node where it is not the daemon's user."""
         return self.names_user(user) or (not self.run_as and user not in ("", "root"))
 
     def names_user(self, user: str) -> bool:
-        """Whether a job may run as that user even on a node where it is the daemon's user."""
+        """Return whether a job may run as that user even where it is the daemon's user."""
         is_unrestricted = not (self.tags or self.run_as or self.run_on)
         return is_unrestricted or user in self.run_as or ANY_USER in self.run_as
 
     def words(self) -> str:
-        """Say it in a few words."""
+        """Return a short description of the grant."""
         told = f"{self.role} of {', '.join(self.tags) or 'all jobs'}"
         if self.run_as:
             told += f", as {', '.join(self.run_as)}"
@@ -71,47 +71,47 @@ Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=4)]
 
 
 class Token(Value, frozen=True, kw_only=True):
-    """A key for programs. Only its digest is kept."""
+    """An API token. Only the digest of its key is stored."""
 
     id: str
     name: str
     role: Role
-    """With grants: the role for what belongs to no job."""
+    """With grants, this role applies only to resources that belong to no job."""
     sha256: str
     created_at: datetime
     created_by: str
     expires_at: datetime | None = None
     grants: Grants = ()
-    """Empty: the role holds for all jobs. Else jobs are reached by these only."""
+    """If not empty, only these give access to jobs. Otherwise the role applies to all jobs."""
     scopes: Annotated[Scopes, since(4, "approve")] = ()
-    """Empty: whatever the role allows."""
+    """Empty means everything that the role allows."""
     prefix: str = ""
-    """The first characters of the key, to tell it from others."""
+    """The first characters of the key, for identification."""
     rotated_at: datetime | None = None
     last_used_on: Annotated[str, since(4)] = ""
     """The last day (UTC) on which it was used, as YYYY-MM-DD; empty if no use was recorded."""
     owners: Annotated[tuple[str, ...], since(4)] = ()
-    """Whom it counts as in approvals; see `croncord.state.accounts.owners_of`."""
+    """The identities that it counts as in approvals; see `owners_of`."""
 
 
 AddressPurpose = Literal["start", "report"]
-"""To start the job, or to report how it does where it runs elsewhere."""
+"""`start` is a webhook; `report` is a ping URL for an external job."""
 
 
 class JobAddress(Value, frozen=True, kw_only=True):
-    """A secret address of a job. Only the digest of its key is kept."""
+    """A webhook or ping URL of a job. Only the digest of its key is stored."""
 
     id: str
     name: Name
-    """What it is for. Of a job's addresses each has another one."""
+    """Unique within the job."""
     sha256: str
     created_at: Instant
     created_by: str
-    """It is good for as long as they may run the job."""
+    """The URL is valid only while its creator may run the job."""
     purpose: AddressPurpose = "start"
     used_at: Instant | None = None
     begun_at: Instant | None = None
-    """When a run elsewhere began whose end was not reported yet."""
+    """Start of an external run whose end has not been reported yet."""
     respect_pauses: Annotated[bool, since(4)] = False
     """Whether pauses, calendars and the job's start and end dates stop this webhook."""
     repository: Annotated[RepositoryHook | None, since(4)] = None
@@ -121,32 +121,32 @@ class JobAddress(Value, frozen=True, kw_only=True):
 
 
 class Account(Value, frozen=True, kw_only=True):
-    """Who somebody is at an identity provider: what never changes and is never given to another."""
+    """An account at an identity provider. Its identifiers never change and are never reused."""
 
     issuer: Annotated[str, msgspec.Meta(min_length=1, max_length=1000)]
-    """Address of the provider, as it names itself."""
+    """The provider's issuer URL."""
     subject: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
 
 
 class User(Value, frozen=True, kw_only=True):
-    """A person who signs in, with a password or with the word of an identity provider."""
+    """A user who signs in with a password or through single sign-on (SSO)."""
 
     name: Name
     role: Role
-    """With grants: the role for what belongs to no job."""
+    """With grants, this role applies only to resources that belong to no job."""
     password: str
-    """Salted scrypt digest; see `croncord.service.auth.passwords`. Empty for who has an account."""
+    """Salted scrypt digest; see `croncord.service.auth.passwords`. Empty for SSO users."""
     created_at: datetime
     grants: Grants = ()
-    """Empty: the role holds for all jobs. Else jobs are reached by these only."""
+    """If not empty, only these give access to jobs. Otherwise the role applies to all jobs."""
     epoch: int = 0
-    """Grows when all sessions of the person are ended."""
+    """Incremented to end all of the user's sessions."""
     account: Account | None = None
-    """At the provider that signs them in and says what they may; None with a password."""
+    """The SSO account, whose provider also determines the permissions; None for password users."""
 
 
 class Link(Value, frozen=True, kw_only=True):
-    """A sign-in link that works once."""
+    """A single-use sign-in link."""
 
     sha256: str
     purpose: Literal["setup", "signin"]
@@ -154,18 +154,18 @@ class Link(Value, frozen=True, kw_only=True):
 
 
 class Secret(Value, frozen=True, kw_only=True):
-    """A value that runs are given and nobody is shown."""
+    """A secret value that is passed to runs and never shown to users."""
 
     name: Variable
     sealed: bytes
-    """Encrypted with a key that is not part of what is agreed; see `croncord.protocol.ports.Vault`."""
+    """Encrypted with a key that is not in the replicated state; see `Vault`."""
     key_id: str
-    """Which key that was."""
+    """ID of the encryption key."""
     tags: Tags = ()
-    """Empty: for all jobs. Else for those with one of these."""
+    """If not empty, only jobs with one of these tags may use the secret."""
     updated_at: datetime
     updated_by: str
 
     def is_for(self, tags: Collection[str]) -> bool:
-        """Whether a job with those tags may be given it."""
+        """Return whether a job with those tags may use the secret."""
         return not self.tags or not set(self.tags).isdisjoint(tags)

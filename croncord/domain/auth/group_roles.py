@@ -1,4 +1,4 @@
-"""What groups of a company's directory may do here: `ops=admin`, `web=operator:shop,blog`. Pure."""
+"""Mapping of SSO groups to roles, such as `ops=admin` or `web=operator:shop,blog`."""
 
 import re
 from collections.abc import Collection, Iterable
@@ -14,7 +14,7 @@ _RULE: Final = re.compile(
 
 
 class GroupRole(NamedTuple):
-    """A role that a group gives; with tags for jobs that have one of them, and nothing else."""
+    """A role for a group. With tags, it applies only to jobs that have one of them."""
 
     group: str
     role: Role
@@ -24,14 +24,14 @@ class GroupRole(NamedTuple):
 
 
 class Reach(NamedTuple):
-    """What somebody may, as users and tokens have it."""
+    """A role and grants, as stored for users and tokens."""
 
     role: Role
     grants: Grants = ()
 
 
 def parse_group_role(text: str) -> GroupRole:
-    """Read GROUP=ROLE, GROUP=ROLE:TAG,TAG or GROUP=operator:TAG; as USER; on LABEL=VALUE.
+    """Parse GROUP=ROLE, GROUP=ROLE:TAG,TAG or GROUP=operator:TAG; as USER; on LABEL=VALUE.
 
     Raises ConfigError.
     """
@@ -60,7 +60,7 @@ def _words(text: str | None) -> tuple[str, ...]:
 def reach_of(
     groups: Collection[str], rules: Iterable[GroupRole], default: Role | None
 ) -> Reach | None:
-    """Add up what the groups give, and the default, which everybody has; None for nothing at all."""
+    """Combine the permissions of the groups and the default role; None means no access."""
     met = [rule for rule in rules if rule.group in groups]
     plain = {rule.role for rule in met if not rule.tags} | ({default} if default else set())
     for role in ("admin", "operator"):
@@ -74,7 +74,7 @@ def reach_of(
 
 
 def _grants(rules: Iterable[GroupRole], role: JobRole) -> Grants:
-    """Return what rules with tags give: one grant for those that differ in their tags only."""
+    """Return the grants of the rules with tags, merging those that differ only in their tags."""
     tags: dict[tuple[tuple[str, ...], tuple[str, ...]], dict[str, None]] = {}
     for rule in rules:
         if rule.role == role and rule.tags:

@@ -1,4 +1,4 @@
-"""Signing in with another's word: what an identity provider is asked and what it tells. Pure."""
+"""The interface to an identity provider for single sign-on (SSO)."""
 
 from typing import ClassVar, NamedTuple, Protocol
 
@@ -7,7 +7,7 @@ from croncord.errors import CronCordError
 
 
 class ProviderFailed(CronCordError):
-    """The identity provider did not answer, or not as it should."""
+    """The identity provider did not respond, or sent an invalid response."""
 
     kind = "provider-failed"
 
@@ -21,41 +21,41 @@ class ProviderFailed(CronCordError):
 
 
 class AuthRequest(NamedTuple):
-    """One way to the provider and back; only the browser that began it can end it."""
+    """One authorization request. Only the browser that started it can complete it."""
 
     return_to: str
-    """Where the provider sends the browser afterwards."""
+    """The redirect URI."""
     state: str
-    """Comes back with the browser."""
+    """Returned in the redirect."""
     nonce: str
-    """Comes back inside of what the provider signs."""
+    """Returned in the signed ID token."""
     verifier: str
-    """Proves to the provider that who ends the sign-in began it; until then it knows a digest."""
+    """PKCE code verifier. The provider sees only its digest until the sign-in is completed."""
 
 
 class Person(NamedTuple):
-    """Somebody whom the provider vouches for."""
+    """A user that the provider has authenticated."""
 
     account: Account
     name: str
     role: Role
-    """What their groups give them here; see `croncord.domain.auth.group_roles`."""
+    """Derived from the user's groups; see `reach_of`."""
     grants: Grants = ()
 
 
 class IdentityProvider(Protocol):
-    """Who knows the people of a company."""
+    """An SSO identity provider."""
 
     @property
     def name(self) -> str:
-        """What people call it."""
+        """Display name of the provider."""
 
     async def address(self, auth_request: AuthRequest) -> str:
-        """Return where to send the browser. Raises ProviderFailed."""
+        """Return the authorization URL to redirect the browser to. Raises ProviderFailed."""
 
     async def person(self, auth_request: AuthRequest, code: str) -> Person:
-        """Return whom the code that the browser came back with stands for.
+        """Exchange an authorization code for the user.
 
-        Raises ProviderFailed; Unauthenticated when what the provider says cannot be trusted, and
-        Forbidden for somebody who may do nothing here.
+        Raises ProviderFailed, Unauthenticated if the provider's response cannot be trusted, and
+        Forbidden for a user without any role.
         """

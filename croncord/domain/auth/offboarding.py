@@ -1,4 +1,4 @@
-"""The text that lists what a removed user or a revoked API token leaves behind."""
+"""Text that lists the credentials created by a removed user or a revoked API token."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -7,7 +7,7 @@ from typing import Any
 def leftovers(
     created: Mapping[str, Sequence[Mapping[str, Any]]], creator: str
 ) -> list[tuple[str, list[str]]]:
-    """Return headings with their names, for a list that was read before the creator's removal."""
+    """Group the names under headings. `created` must be read before the creator's removal."""
     urls: dict[bool, list[str]] = {True: [], False: []}
     for it in created["webhooks"]:
         urls[it["created_by"] == creator].append(f"{it['name']} (job {it['job']})")

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The nodes that may run a job: its target must match, and the node must accept the job. Pure.
+"""Node eligibility: the job's target must match, and the node must accept the job.
 
 Below feature level 4 no node is reserved, ephemeral or without jobs, so only the target counts.
 """
@@ -11,22 +11,22 @@ from croncord.domain.runs.policy import matches
 
 
 def accepts(node: Node, tags: Collection[str]) -> bool:
-    """Whether a node runs jobs with these tags; see `Job.trusted_tags`."""
+    """Return whether a node runs jobs with these tags; see `Job.trusted_tags`."""
     return node.runs_jobs and (not node.only_for or any(tag in tags for tag in node.only_for))
 
 
 def may_run(job: Job, node: Node) -> bool:
-    """Whether a node is eligible for a job, whether or not it is up."""
+    """Return whether a node is eligible for a job, even if it is down."""
     return matches(job.spec.target, node) and accepts(node, job.trusted_tags)
 
 
 def is_leaving(node: Node) -> bool:
-    """Whether an ephemeral worker is down or drained. Every-node jobs do not expect it to run."""
+    """Return whether an ephemeral worker is down or drained; every-node jobs do not expect it."""
     return bool(node.ephemeral_seconds) and (node.draining or not node.up)
 
 
 def exclusions(target: Target, tags: Collection[str], nodes: Iterable[Node]) -> str:
-    """Name the nodes that match a target and do not accept the job, with the cause; empty for none."""
+    """Name the matching nodes that do not accept the job, and why; empty if there are none."""
     refusing = [node for node in nodes if matches(target, node) and not accepts(node, tags)]
     clauses = []
     if reserved := [node for node in refusing if node.runs_jobs]:

@@ -1,7 +1,7 @@
-"""What people call the fields of a job: read by the command line, the form and the pages.
+"""Labels, options and help texts of job fields, for the CLI and the web UI.
 
-A field that has a `section` stands there in the form as its type says. What kind it is, which values it
-takes and whether it may be empty comes from `JobSpec`.
+A field with a `section` is rendered in that part of the job form according to its type. Its type,
+allowed values and nullability come from `JobSpec`.
 """
 
 from collections.abc import Collection, Mapping
@@ -18,7 +18,7 @@ from croncord.domain.notifications.model import JOB_KINDS
 
 
 class Kind(StrEnum):
-    """How a field is typed in and read."""
+    """The input type of a field."""
 
     TEXT = "text"
     CHOICE = "choice"
@@ -30,41 +30,40 @@ class Kind(StrEnum):
     LIST = "list"
     PAIRS = "pairs"
     OWN = "own"
-    """Read in its own way by each who reads it."""
+    """Each consumer parses it with custom code."""
 
 
 class JobField(NamedTuple):
-    """The words for one field."""
+    """The user-facing texts of one field."""
 
     name: str
-    """As the API has it; a dot leads into a nested one."""
+    """The API name, with dots for nested fields."""
     title: str
     option: str = ""
-    """On the command line; empty when it can be set in job files and the form only."""
+    """CLI option; empty if only job files and the form can set the field."""
     value: str = ""
-    """What stands for the value in the help of the option."""
+    """Metavar of the option."""
     about: str = ""
-    """The help of the option."""
+    """Help text of the option."""
     section: str = ""
-    """The card of the form that shows it; empty when `edit.html` has a place of its own for it."""
+    """The form card that shows it; empty if `edit.html` renders it separately."""
     hint: str = ""
-    """Below the field in the form; for a tick the words beside it."""
+    """Help text below the form field, or the label of a checkbox."""
     words: tuple[tuple[str, str], ...] = ()
-    """The values to choose from in the form, with what each means."""
+    """The choices in the form, as (value, label) pairs."""
 
     @property
     def typed(self) -> "Typed":
-        """What its type says about it."""
         return _typed(self.name)
 
 
 class Typed(NamedTuple):
-    """What the type of a field says about reading it."""
+    """The input type and constraints of a field, derived from `JobSpec`."""
 
     kind: Kind
     may_be_none: bool = False
     least: int | None = None
-    """The smallest number that it takes."""
+    """Minimum value."""
 
 
 FIELDS: Final = (
@@ -329,18 +328,17 @@ FIELDS: Final = (
 TITLES: Final = MappingProxyType(
     {field.name: field.title for field in FIELDS} | {"script_file": "Script file"}
 )
-"""What the form and the pages call each."""
+"""Display names by field name."""
 
 
 def fields_of_kind(*kinds: Kind) -> tuple[str, ...]:
-    """Return the names of the fields that are typed in and read so."""
     return tuple(field.name for field in FIELDS if field.typed.kind in kinds)
 
 
 def unusual(job: Mapping[str, Any], *, but: Collection[str] = ()) -> list[tuple[str, Any]]:
-    """Return title and value of what a job, as the API tells it, has otherwise than a new one.
+    """Return the title and value of each non-default field of a job in its API form.
 
-    Without the fields named in `but`, whose page or table has a line of its own for them.
+    `but` excludes the fields that the caller displays separately.
     """
     found = ((field, value_of(job, field.name)) for field in FIELDS if field.name not in but)
     return [(field.title, value) for field, value in found if value != value_of({}, field.name)]
@@ -350,7 +348,7 @@ _USUAL: Final[Mapping[str, Any]] = write_fields(JobSpec(name="", script=""))
 
 
 def value_of(job: Mapping[str, Any], name: str) -> Any:
-    """Return a field of a job as the API tells it: newer ones are left out while nobody has set them."""
+    """Return a field of a job in its API form, or the default: the API omits unset newer fields."""
     group, dot, inner = name.partition(".")
     for fields in (job, _USUAL):
         held = fields.get(group, {}) if dot else fields
@@ -361,12 +359,12 @@ def value_of(job: Mapping[str, Any], name: str) -> Any:
 
 
 def with_usual(job: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a job as the API tells it, with the newer fields that nobody has set."""
+    """Return a job in its API form, with defaults for the omitted newer fields."""
     return {**_USUAL, **job}
 
 
 def section(name: str) -> list[JobField]:
-    """Return the fields that a card of the form shows, in order."""
+    """Return the fields of a form card, in order."""
     return [field for field in FIELDS if field.section == name]
 
 

@@ -1,7 +1,7 @@
-"""Fields of a job as people write them, in files, forms and requests, turned into those that it has.
+"""Normalization of the short forms of job fields in files, forms and requests.
 
-`timeout_seconds = "5 min"`, `end_at = 2027-01-31`, one expression for a list of them. What cannot be read is left
-as it is, for the validation to tell.
+Examples: `timeout_seconds = "5 min"`, `end_at = 2027-01-31`, or one expression instead of a list.
+Invalid values are left unchanged for validation to report.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ _DEFAULT_JOB: Final = JobSpec(name="", script="")
 
 
 def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields with lengths of time in seconds, times in UTC and schedules in a list."""
+    """Return the fields with durations in seconds, times in UTC and schedules in a list."""
     plain = expand_short_forms(fields)
     plain |= {name: "" for name in _OPTIONAL_TEXTS if plain.get(name, "") is None}
     for group, name in _SPANS:
@@ -68,7 +68,7 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def dependency(text: str) -> dict[str, str]:
-    """Read `JOB` or `JOB:failure`."""
+    """Parse `JOB` or `JOB:CONDITION`."""
     name, colon, condition = text.rpartition(":")
     if not colon or condition not in ("success", "failure", "always"):
         return {"job": text}

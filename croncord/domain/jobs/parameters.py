@@ -1,4 +1,4 @@
-"""Parameters of a job: which declarations make sense, and which answers count. Pure.
+"""Validation of job parameter declarations and values.
 
 Compiling or matching a `pattern` can take minutes, so nodes do both in `croncord.service.patterns`.
 """
@@ -16,9 +16,9 @@ from croncord.domain.model import JobSpec, Parameter
 from croncord.errors import FieldError
 
 JSON_FIELD: Final = "run.json"
-"""In a form that brings the files for a run: all else that is said of it. No parameter can be called so."""
+"""The field for the JSON body in a form that uploads input files. Not a valid parameter name."""
 SECRET_CHARACTERS_MIN: Final = 4
-"""Shorter ones cannot be masked in output: they would be found everywhere."""
+"""Shorter secrets cannot be masked in logs, because they would match everywhere."""
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 _WITH_COMMA: Final = re.compile(r"(-?[0-9]+),([0-9]+)")
 _THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2},[0-9]{3}")
@@ -32,7 +32,7 @@ PatternCheck = Callable[[str], str]
 
 
 def as_text(value: Any) -> Any:
-    """Return a value as a variable holds it: files and requests may have `5`, `true` or a date."""
+    """Convert a number, boolean or date from a job file or request to a string."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int):
@@ -43,7 +43,7 @@ def as_text(value: Any) -> Any:
 
 
 def with_texts(parameters: Any) -> Any:
-    """Return declarations with their defaults and choices as text; what is none is left as it is."""
+    """Convert the defaults and choices of declarations to strings. Invalid input is unchanged."""
     if not isinstance(parameters, list | tuple):
         return parameters
     return [_with_text(it) if isinstance(it, Mapping) else it for it in parameters]
@@ -61,7 +61,7 @@ def _with_text(parameter: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def read_value(parameter: Parameter, text: str) -> str:
-    """Return an answer as the script gets it. Raises ValueError, which never tells a secret."""
+    """Return a value as the script receives it. Raises ValueError, which never reveals a secret."""
     is_free = parameter.kind in {"text", "secret", "file"}
     value = text if is_free or text in parameter.choices else text.strip()
     shown = repr(value[:64])
@@ -88,7 +88,7 @@ def read_value(parameter: Parameter, text: str) -> str:
 
 
 def _number(text: str) -> str:
-    """Return a number with a point, where many people write a comma."""
+    """Validate a number, and convert a decimal comma to a point."""
     if _THOUSANDS.fullmatch(text):
         whole, point = text.replace(",", ""), text.replace(",", ".")
         raise ValueError(
@@ -108,7 +108,7 @@ def _is_date(text: str) -> bool:
 
 
 def with_plain_defaults(parameters: Sequence[Parameter]) -> tuple[Parameter, ...]:
-    """Return declarations whose defaults are written as the script gets them; wrong ones stay."""
+    """Normalize the defaults to the form that the script receives. Invalid ones are unchanged."""
     return tuple(map(_with_plain_default, parameters))
 
 
@@ -125,14 +125,13 @@ def _with_plain_default(parameter: Parameter) -> Parameter:
 
 
 def preset_values(spec: JobSpec) -> list[tuple[Parameter, str]]:
-    """Return each value that stands in a job's definition, with its parameter."""
+    """Return each default and per-schedule value of a job, with its parameter."""
     return [
         (it, value) for it in spec.parameters for value in (it.default, *it.by_schedule.values())
     ]
 
 
 def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[FieldError]:
-    """Yield what is wrong with the parameters of a job."""
     names = [parameter.name for parameter in spec.parameters]
     for index, parameter in enumerate(spec.parameters):
         field = f"parameters.{parameter.name}"
@@ -194,7 +193,7 @@ def _own_errors(
 
 
 def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterator[FieldError]:
-    """Yield what is wrong with the values that a parameter has on some of the job's schedules."""
+    """Yield the errors in a parameter's `by_schedule` values."""
     if parameter.by_schedule and parameter.kind == "secret":
         yield FieldError(field, "would be readable by anyone who can see the job")
         return
@@ -211,7 +210,7 @@ def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterato
 
 
 def compile_error(pattern: str) -> str:
-    """Check a pattern by compiling it in this process, without a time limit. Not for nodes."""
+    """Check a pattern by compiling it in this process, without a timeout. Not for nodes."""
     try:
         with warnings.catch_warnings(action="ignore"):
             re.compile(pattern)
@@ -226,7 +225,7 @@ def not_a_pattern(reason: str) -> str:
 
 
 def _starts_by_itself(spec: JobSpec, parameter: Parameter) -> str:
-    """Say what starts the job without a person and without that value, empty for nothing."""
+    """Describe the automatic trigger that would start the job without this value, if any."""
     if any(it != "@manual" and not parameter.by_schedule.get(it) for it in spec.schedule):
         return "on its schedule"
     if spec.after:

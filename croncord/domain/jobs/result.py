@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A job's result: the outcome of its newest due time, and the failures that it has not recovered from.
+"""A job's result: the outcome of its newest due time, and its unrecovered failures.
 
-This is `croncord.domain.runs.outcome.group_outcome`, updated one finished run at a time. The state keeps only a few
-run records per job, and a job may run on hundreds of nodes, so the result holds a short entry per node. Pure.
+This is `group_outcome`, updated one finished run at a time. The state keeps only a few run records
+per job, and a job may run on hundreds of nodes, so the result holds a short entry per node.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ _ON_PURPOSE: Final = frozenset(
         Reason.NODE_LEFT,
     }
 )
-"""Reasons for a skip that say nothing about the health of the skipped job."""
+"""Skip reasons that do not reflect on the health of the skipped job."""
 
 
 class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
@@ -59,7 +59,6 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
 
     @classmethod
     def of(cls, run: Run) -> Self:
-        """Return the entry of a finished run."""
         return cls(
             id=run.id,
             flow=run.flow if run.shard_index else run.flow_id,
@@ -83,14 +82,14 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
         return self.nominal_time, self.decided_at, self.is_rerun, self.fence
 
     def supersedes(self, other: Self) -> bool:
-        """Whether this run is the newer one. Within a workflow run, that does not depend on clocks."""
+        """Return whether this run is newer. Within a workflow run, this does not use clocks."""
         if self.flow == other.flow and self.generation != other.generation:
             return self.generation > other.generation
         return self.order > other.order
 
 
 class JobResult(Value, frozen=True, kw_only=True):
-    """What a job's finished runs add up to. A scope is a node if each has its own runs, else empty."""
+    """The summary of a job's finished runs. A scope is a node for per-node jobs, else empty."""
 
     latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """The runs of the newest due time: the newest one for each workflow run and `Run.slot`."""
@@ -155,14 +154,14 @@ def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
 
 
 def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
-    """Whether a workflow step has runs on only some of its nodes."""
+    """Return whether a workflow step has runs on only some of its nodes."""
     steps = [(it.lane.partition("/")[0], it) for it in entries if it.lane]
     nodes = Counter(path for path, _ in {(path, it.target) for path, it in steps})
     return any(nodes[path] < it.shard_count for path, it in steps)
 
 
 def is_current_scope(scope: str, job: Job, nodes: Mapping[str, Node]) -> bool:
-    """Whether the job can still succeed there: not on a node that left or no longer matches."""
+    """Return whether the job can still succeed in a scope: its node must exist and match."""
     if not scope:
         return True
     is_per_node = overlap_scope(job.spec.target, scope) == scope
@@ -170,7 +169,7 @@ def is_current_scope(scope: str, job: Job, nodes: Mapping[str, Node]) -> bool:
 
 
 def was_never_due(run: Run) -> bool:
-    """Whether a delayed run was canceled before its time. It is no result of the job."""
+    """Return whether a delayed run was canceled before it was due, and so is not a result."""
     return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
 
 
@@ -270,7 +269,6 @@ def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry
 
 
 def result_of_runs(runs: Iterable[Run], job: Job, nodes: Mapping[str, Node]) -> JobResult:
-    """Return the result of the given finished runs."""
     result = JobResult()
     for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
         result = with_run(result, run, job, nodes)

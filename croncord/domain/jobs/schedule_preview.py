@@ -1,4 +1,4 @@
-"""What a schedule will do, for a person: the answer of the preview in API, pages and command line."""
+"""The schedule preview for the API, the web UI and the CLI."""
 
 from datetime import UTC, datetime
 from typing import TypedDict
@@ -20,9 +20,9 @@ class Preview(TypedDict):
     times: list[str]
     """UTC, ISO 8601 with milliseconds and Z."""
     local: list[str]
-    """The same instants on the clock of the zone, ISO 8601 with its offset."""
+    """The same times in the schedule's zone, as ISO 8601 with an offset."""
     zone_letters: list[str]
-    """What the zone calls its clock at each of them, such as CET and CEST."""
+    """The zone abbreviation at each time, such as CET or CEST."""
     description: str
     notes: list[str]
 
@@ -37,10 +37,11 @@ def preview(
     hash_key: str = "",
     anchor: datetime | None = None,
 ) -> Preview:
-    """Return the first `n` due times strictly after `after`, English, and notes.
+    """Return the first `n` scheduled times strictly after `after`, a description and notes.
 
-    `hash_key` and `anchor` are those of a known job; without them `H` is drawn for an empty key
-    and `@every` counts from `after`. Raises ScheduleError for what a job could not be saved with.
+    `hash_key` and `anchor` are those of an existing job. Without them, `H` uses an empty key and
+    `@every` counts from `after`. Raises ScheduleError for a schedule that a job could not be saved
+    with.
     """
     expr = as_typed(expr)
     check_schedule(expr, tz, dst)
@@ -59,5 +60,5 @@ def preview(
 
 
 def iso_utc(instant: datetime) -> str:
-    """Return `instant` as the API writes it: 2026-11-24T10:00:00.000Z."""
+    """Format a time as the API does: 2026-11-24T10:00:00.000Z."""
     return instant.astimezone(UTC).isoformat(timespec="milliseconds").removesuffix("+00:00") + "Z"

@@ -1,4 +1,4 @@
-"""The ticks of a job: its schedules, bounded by `start_at` and `end_at`."""
+"""A job's scheduled times (ticks), bounded by `start_at` and `end_at`."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -17,14 +17,14 @@ _MONDAY = datetime(2026, 1, 5, tzinfo=UTC)
 
 
 def job_schedule(spec: JobSpec, job_id: str, anchor: datetime) -> Schedule:
-    """Compile all expressions of a job; `H` is drawn from its id. Raises ScheduleError."""
+    """Compile all expressions of a job, with `H` derived from its ID. Raises ScheduleError."""
     return compile_all(spec.schedule, spec.timezone, spec.dst, anchor=anchor, hash_key=job_id)
 
 
 def ticks_after(
     spec: JobSpec, job_id: str, anchor: datetime, after: datetime
 ) -> Iterator[datetime]:
-    """Yield the nominal times strictly after `after`, in order, while the job lasts."""
+    """Yield the scheduled times strictly after `after`, in order, within the job's dates."""
     if spec.start_at is not None:
         after = max(after, spec.start_at - timedelta(milliseconds=1))
     for tick in job_schedule(spec, job_id, anchor).iterate(after):
@@ -34,7 +34,7 @@ def ticks_after(
 
 
 def undecided_ticks(job: Job) -> Iterator[datetime]:
-    """Yield the ticks that a job is still to have, in order, from `next_due` on."""
+    """Yield a job's unprocessed scheduled times in order, starting at `next_due`."""
     if job.next_due is None:
         return
     just_before = job.next_due - timedelta(milliseconds=1)
@@ -45,23 +45,23 @@ def undecided_ticks(job: Job) -> Iterator[datetime]:
 
 
 def first_tick(spec: JobSpec, job_id: str, anchor: datetime, after: datetime) -> datetime | None:
-    """Return the first nominal time strictly after `after`, None when there is none."""
+    """Return the first scheduled time strictly after `after`, if any."""
     return next(ticks_after(spec, job_id, anchor, after), None)
 
 
 def first_undecided(spec: JobSpec, old: Job | None, job_id: str, at: datetime) -> datetime | None:
-    """Return the first tick of a job that gets a new schedule at `at`.
+    """Return the first scheduled time of a job whose schedule changes at `at`.
 
-    Ticks are decided a little ahead of their time; one that is decided is not due again.
+    Scheduled times are processed slightly in advance, and a processed one is not due again.
     """
     decided = old.decided_until if old is not None else None
     return first_tick(spec, job_id, at, at if decided is None else max(at, decided))
 
 
 def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
-    """Return the identity of a tick's run: the same whoever decides it.
+    """Return the deterministic run ID for a scheduled time.
 
-    A tick that comes again, because the clock was set back, has another one than at first.
+    A scheduled time that recurs because the clock was set back gets a different ID.
     """
     back = job.set_back
     comes_again = back is not None and back.at < tick <= back.until
@@ -70,9 +70,9 @@ def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
 
 
 def scheduled_values(job: Job, tick: datetime) -> dict[str, str]:
-    """Return the values that parameters have at a tick because of the schedules that make it due.
+    """Return the `by_schedule` parameter values of the schedules that are due at `tick`.
 
-    Of two that fall on one instant the later one in the job counts.
+    If several schedules are due at once, the later one in the job's list wins.
     """
     values: dict[str, str] = {}
     parameters = [it for it in job.spec.parameters if it.by_schedule]
@@ -87,16 +87,16 @@ def scheduled_values(job: Job, tick: datetime) -> dict[str, str]:
 
 
 def due_at(job: Job, nominal_time: datetime) -> datetime:
-    """When the tick may start: its nominal time plus the job's jitter, the same on every node."""
+    """Return the earliest start: the scheduled time plus the job's deterministic jitter."""
     delay = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(nominal_time))
     return nominal_time + timedelta(seconds=delay)
 
 
 @lru_cache(maxsize=20_000)
 def pace(schedule: tuple[str, ...], timezone: str) -> int | None:
-    """Return the seconds between two ticks that follow each other; None for fewer than two.
+    """Return the seconds between two consecutive scheduled times; None for fewer than two.
 
-    Measured from a Monday's first midnight on, so `*/5 8-17 * * *` has a pace of 300.
+    It uses the first two after midnight on a Monday, so `*/5 8-17 * * *` gives 300.
     """
     ticks = compile_all(schedule, timezone, anchor=_MONDAY).iterate(_MONDAY)
     first, second = (*islice(ticks, 2), None, None)[:2]

@@ -1,7 +1,7 @@
-"""JSON Schema of job definitions, for editors: made from the types that read them.
+"""JSON Schema of job definitions for editors, generated from the job types.
 
-It says what a type can say. That a schedule parses, a zone exists or a script fits its size is said
-when the job is saved. What it refuses, CronCord refuses too.
+It covers only type constraints. Schedules, time zones and script size are validated when the job is
+saved. CronCord rejects everything that the schema rejects.
 """
 
 from typing import Any, Final
@@ -27,7 +27,7 @@ def one_or_many(schedule: Schema) -> Schema:
 
 
 def or_text(seconds: Schema) -> Schema:
-    """Return the schema of a length of time, which may be text such as `5 min` too."""
+    """Return the schema of a duration, which also accepts text such as `5 min`."""
     default = {"default": seconds["default"]} if "default" in seconds else {}
     number = {key: value for key, value in seconds.items() if key != "default"}
     return {
@@ -38,7 +38,7 @@ def or_text(seconds: Schema) -> Schema:
 
 
 def or_scalar(text: Schema) -> Schema:
-    """Return the schema of a text that may be written as a number or truth value too."""
+    """Return a string schema that also accepts numbers and booleans."""
     return _or(text, {"type": ["number", "boolean"]})
 
 
@@ -83,9 +83,9 @@ def job_schema() -> Schema:
 
 
 def file_schema() -> Schema:
-    """Return the schema of a file of `job apply`: one job, a list of them, or `jobs`.
+    """Return the schema of a `job apply` file: one job, a list of them, or `jobs`.
 
-    In a file the script may stand beside it, in `script_file`.
+    In a file, `script_file` may replace `script`.
     """
     job = job_schema()
     defs = job.pop("$defs")
@@ -112,6 +112,6 @@ def file_schema() -> Schema:
 
 
 def _told(schema: Schema) -> Schema:
-    """Keep of a type's description its first sentence."""
+    """Shorten a type's description to its first line."""
     told = schema.get("description", "")
     return schema | ({"description": told.partition("\n")[0]} if told else {})

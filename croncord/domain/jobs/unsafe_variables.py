@@ -1,4 +1,4 @@
-"""Environment variables that make shells, interpreters, loaders and common tools run other code."""
+"""Environment variables that make shells, interpreters, loaders or tools run other code."""
 
 from typing import Final
 
@@ -41,11 +41,11 @@ _PREFIXES: Final = (
 
 
 def can_run_code(name: str) -> bool:
-    """Whether the value of this variable can decide which code a script runs."""
+    """Return whether the variable's value can determine which code a script runs."""
     return name in _NAMES or name.startswith(_PREFIXES)
 
 
 def accepts_code(parameter: Parameter) -> bool:
-    """Whether a parameter sets such a variable and does not restrict its values."""
+    """Return whether a parameter sets such a variable and does not restrict its values."""
     is_free = parameter.kind in ("text", "secret", "file") and not parameter.pattern
     return is_free and can_run_code(parameter.name)

@@ -1,7 +1,7 @@
-"""What makes a job acceptable: the rules that a type cannot say.
+"""Job validation beyond type checks.
 
-Every wrong field is named at once, as the API spells it. Values are tidied on the way in: as people
-write them, Windows line ends, times in UTC.
+All invalid fields are reported at once, by their API names. Input is normalized first: short forms,
+Windows line endings and times in other zones.
 """
 
 import re
@@ -34,7 +34,7 @@ ENVIRONMENT_BYTES_MAX = 512 * 1024
 VARIABLE_BYTES_MAX = 128 * 1024 - 1
 """Linux refuses to start a program with a longer NAME=value."""
 ENTRIES_MAX = 10_000
-"""Entries in all lists and objects of a job together; 30 parameters with all choices have 5,000."""
+"""Maximum total items in a job's lists and objects; 30 parameters with all choices have 5,000."""
 
 READ_ONLY = frozenset(
     {
@@ -53,7 +53,7 @@ READ_ONLY = frozenset(
         "warnings",
     }
 )
-"""Fields of a job that the cluster adds. A body may hold them as it was read; they change nothing."""
+"""Fields that the cluster adds to a job. They are ignored in a request body."""
 
 _BIDIRECTIONAL = frozenset("\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069")
 _UNMARKED = (
@@ -69,7 +69,7 @@ _BOM = "\ufeff"
 
 
 def read_job(fields: Mapping[str, Any]) -> JobSpec:
-    """Build the spec of a job from its JSON object; raises Invalid naming every wrong field.
+    """Build a job definition from its JSON object. Raises Invalid with every invalid field.
 
     This compiles the job's patterns in this process. Nodes use `croncord.service.patterns` instead.
     """
@@ -134,24 +134,21 @@ def _check_size(fields: Mapping[str, Any]) -> None:
 
 
 def tidy_script(text: str) -> str:
-    """Drop a byte order mark; turn the line ends of a Windows file into those of a script.
-
-    A file is a Windows file when every line ends so; one with mixed line ends is left as it is.
-    """
+    """Strip a byte order mark, and convert CRLF to LF unless the line endings are mixed."""
     text = text.removeprefix(_BOM)
     lines = text.count("\n")
     return text.replace("\r\n", "\n") if lines and text.count("\r\n") == lines else text
 
 
 def decode_script(data: bytes) -> str:
-    """Read the bytes of a script file; raises Invalid when they are no text."""
+    """Decode a script file. Raises Invalid if it is too large or is not text."""
     if len(data) > 2 * SCRIPT_BYTES_MAX:
         raise Invalid([FieldError("script", _too_long(len(data)))])
     return decode_text(data, "script")
 
 
 def environment_errors(environment: object, field: str = "environment") -> Iterator[FieldError]:
-    """Yield what keeps well-typed variables from being given to a program."""
+    """Yield the errors that prevent well-typed variables from being passed to a process."""
     assert isinstance(environment, Mapping)
     if len(environment) > ENVIRONMENT_ENTRIES_MAX:
         yield FieldError(
@@ -181,7 +178,7 @@ def environment_errors(environment: object, field: str = "environment") -> Itera
 
 
 def name_errors(name: object) -> Iterator[FieldError]:
-    """Yield what is wrong with a name of the right length without `/` and ASCII controls."""
+    """Yield the errors of a name that has passed the length and pattern checks of `Name`."""
     assert isinstance(name, str)
     if name != name.strip():
         yield FieldError("name", "must not begin or end with a space")
@@ -195,19 +192,15 @@ def name_errors(name: object) -> Iterator[FieldError]:
 
 
 def composed(name: str) -> str:
-    """Return a name with each accented letter as one character, as most keyboards give it.
-
-    Others send letter and accent apart, which looks the same in every list.
-    """
+    """Normalize a name to NFC, because composed and decomposed accents look the same."""
     whole = unicodedata.normalize("NFC", name[:_NAME_MAX]) + name[_NAME_MAX:]
     return whole if len(whole) <= _NAME_MAX else name
 
 
 def look_alike_errors(name: str, field: str = "name") -> Iterator[FieldError]:
-    """Yield what keeps a name from being given now; one that was given before stays good.
+    """Yield errors for invisible characters and irregular spaces, which make names look alike.
 
-    With characters that leave no mark, and with spaces of other kinds or side by side, two names look
-    the same in every list.
+    This applies only to new names; existing ones remain valid.
     """
     if " ".join(name.split()) != name:
         yield FieldError(field, "must separate words with single regular spaces")
@@ -225,7 +218,7 @@ def _leaves_no_mark(character: str) -> bool:
 
 
 def _is_joined(before: str) -> bool:
-    """Whether a joiner after that character changes how the text looks: in emoji and some scripts."""
+    """Return whether a joiner after that character is visible, as in emoji and some scripts."""
     is_part = unicodedata.category(before) in {"So", "Sk", "Mn", "Mc"}
     return is_part or unicodedata.bidirectional(before) == "AL"
 
@@ -237,11 +230,11 @@ def _is_invisible(character: str) -> bool:
 
 
 def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
-    """Zone and clock-change policy first, so that a wrong zone is told once, not per expression."""
+    """Yield the time zone and schedule errors. An invalid zone is reported only once."""
     zone, dst = fields.get("timezone", "UTC"), fields.get("dst", "cron")
     dst = dst if dst in ("cron", "once", "skip", "every") else "cron"
     if not isinstance(zone, str):
-        zone = "UTC"  # told already, as of the wrong type
+        zone = "UTC"  # already reported as a type error
     try:
         check_schedule("@manual", zone, dst)
     except ScheduleError as error:

@@ -26,7 +26,7 @@ CONFIGURED_STOPS: Final = frozenset(
 USER_DECISIONS: Final = frozenset({Reason.REFUSED, Reason.DELETED})
 _BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
 _MAY_BE_OLD: Final = _BACKFILLS | {Source.RERUN, Source.DEPENDENCY}
-"""These can be for any past due time; a step is, after a rerun of an earlier step."""
+"""Sources that can run for any past due time; a step can after a rerun of an earlier step."""
 
 
 def judge_run(
@@ -115,23 +115,23 @@ def is_outdated(run: Run, others: Iterable[Run]) -> bool:
 
 
 def _is_dropped(run: Run) -> bool:
-    """Whether CronCord gave the run up, for a cause that has no alert of its own."""
+    """Return whether CronCord dropped the run for a cause that has no alert of its own."""
     if run.state is RunState.KILLED:
         return run.reason is Reason.REPLACED
     return run.reason not in {*USER_DECISIONS, Reason.DEPENDENCY_FAILED, Reason.NODE_LEFT}
 
 
 def alerts_once(gates: Gates, reason: str | None) -> bool:
-    """Whether the same cause is likely to drop the job's next run, so that one alert is enough."""
+    """Return whether the cause will likely drop the next run too, so that one alert is enough."""
     rule = gates.skip_alert
     return rule == "persistent" or (rule == "step" and reason in CONFIGURED_STOPS)
 
 
 def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
-    """Whether a repeating skip means that work is not being done."""
+    """Return whether a repeating skip means that work is not being done."""
     if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
         return True
-    if run.reason is Reason.REPLACED:  # its successor waits for the lock from the end of the queue
+    if run.reason is Reason.REPLACED:  # its successor queues for the lock again
         return run.state is RunState.SKIPPED and bool(run.locks)
     scope = overlap_scope(job.spec.target, run.target)
     return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY) and any(
@@ -183,7 +183,7 @@ def _judge_success(
 
 
 def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:
-    """Whether a success ends an alert about that due time."""
-    if due is None or due > at:  # a later one: the clock was set back
+    """Return whether a success resolves an alert about that due time."""
+    if due is None or due > at:  # in the future: the clock was set back
         return is_current
     return run.nominal_time >= due or source_of(run) not in _MAY_BE_OLD

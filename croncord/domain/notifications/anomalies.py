@@ -1,6 +1,6 @@
-"""Which run is far from what is usual for its job: how long it takes, how much it prints. Pure.
+"""Detection of runs with an unusual duration or amount of logs.
 
-Not for what applies commands: the leader decides by it, and what it found is agreed.
+The state machine must not use this module: the leader evaluates it and commits the result.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,40 +12,40 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 
 HISTORY: Final = 20
-"""So many of the last runs that succeeded say what is usual."""
+"""Number of recent successful runs in the baseline."""
 ENOUGH: Final = 10
-"""With fewer nobody knows."""
+"""Minimum number of runs for a baseline."""
 SECONDS: Final = 60.0
-"""Runs that usually end sooner may end at any time; others may take so much longer."""
+"""Minimum excess for a long run, and minimum usual duration for reporting a short one."""
 _LINES: Final = 10
 
 
 class Usual(NamedTuple):
-    """What nearly all of some runs had: without the least and the greatest, which may be chance."""
+    """The baseline range of a value, without the lowest and highest, which may be outliers."""
 
     low: float
     high: float
     of: str
-    """Says which runs: `18 of the last 20`."""
+    """Description of the sample, such as `18 of the last 20`."""
 
     def is_far_below(self, value: float) -> bool:
-        """Whether it is below a quarter of them all, and further away than they are from each other."""
+        """Return whether the value is under a quarter of `low`, and two range widths below it."""
         return value < min(self.low / 4, self.low - 2 * (self.high - self.low))
 
     def is_far_above(self, value: float) -> bool:
-        """Whether it is above twice them all, and further away than they are from each other."""
+        """Return whether the value is over twice `high`, and two range widths above it."""
         return value > max(2 * self.high, self.high + 2 * (self.high - self.low))
 
 
 class Finding(NamedTuple):
-    """How a run is unusual."""
+    """The way in which a run is unusual."""
 
     kind: Literal["longer", "shorter", "quieter"]
     words: str
 
 
 def alike(rows: Iterable[Run], run: Run) -> list[Run]:
-    """Return the rows that a run can be held against: succeeded, with its values, on its node."""
+    """Return the comparable runs: successful, with the same parameters and target node."""
     return [
         row
         for row in rows
@@ -58,13 +58,13 @@ def alike(rows: Iterable[Run], run: Run) -> list[Run]:
 
 
 def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
-    """Say how a run that goes on or succeeded is far from all of these; None if it is not."""
+    """Return how a running or successful run deviates from `rows`, if it does."""
     seconds = seconds_of(run, now)
     if seconds is None or not rows:
         return None
     took = _usual([seconds_of(row) or 0.0 for row in rows])
     if took.is_far_above(seconds) and seconds - took.high > SECONDS:
-        so_far = "ran for over" if run.is_open else "took"  # also read when it has ended
+        so_far = "ran for over" if run.is_open else "took"  # still shown after the run has ended
         return Finding("longer", f"{so_far} {_span(seconds)}; {_took(took)}")
     if run.state is not RunState.SUCCEEDED:
         return None
@@ -79,7 +79,7 @@ def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
 
 
 def seconds_of(run: Run, now: datetime | None = None) -> float | None:
-    """Return how long a run took, or has taken until now; None when nobody can say."""
+    """Return the duration of a running or successful run; None if it is unknown."""
     began, ended = run.started_at or run.claimed_at, run.finished_at or now
     if began is None or ended is None or run.state not in (RunState.SUCCEEDED, RunState.RUNNING):
         return None

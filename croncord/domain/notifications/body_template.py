@@ -1,6 +1,6 @@
-"""The body that a webhook is given instead of the usual one: JSON with names in braces. Pure.
+"""Custom webhook bodies: JSON templates with placeholders in braces.
 
-{"summary": "{headline}", "labels": {"job": "{job}", "status": "{exit_code}"}}
+Example: {"summary": "{headline}", "labels": {"job": "{job}", "status": "{exit_code}"}}
 """
 
 import json
@@ -32,11 +32,11 @@ NAMES: Final[Mapping[str, Callable[[Notice], str]]] = MappingProxyType(
         "link": lambda _: "",
     }
 )
-"""What the names stand for; `id` and `link` are known where a notice is sent."""
+"""The placeholders. `id` and `link` are filled in at delivery."""
 
 
 def filled(body: str, notice: Notice, *, delivery_id: str, link: str) -> Any:
-    """Return the JSON with each name replaced in its strings."""
+    """Parse the template and replace the placeholders in its string values."""
     known = {name: value(notice) for name, value in NAMES.items()}
     known |= {"id": delivery_id, "link": link, "text": text(notice, link)}
 
@@ -54,7 +54,7 @@ def filled(body: str, notice: Notice, *, delivery_id: str, link: str) -> Any:
 
 
 def wrong_body(body: str) -> str:
-    """Return what is wrong with a body, empty if nothing is."""
+    """Return the error message for an invalid template; empty if it is valid."""
     try:
         json.loads(body)
     except (ValueError, RecursionError) as error:

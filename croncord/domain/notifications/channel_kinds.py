@@ -1,6 +1,7 @@
-"""The kinds of channels: what each is called, what it needs to be told, and how fast it may be given notices.
+"""Notification channel kinds, with their titles, required fields and rate limits.
 
-Command line, form, documentation and services read it here. `croncord.features.notifications.channels.dispatch` knows how each is spoken to.
+The CLI, forms, documentation and services use this table.
+`croncord.features.notifications.channels.dispatch` implements the protocols.
 """
 
 from collections.abc import Mapping
@@ -16,20 +17,20 @@ ChannelField = Literal["url", "key", "chat", "to", "command", "body"]
 
 
 class KindOfChannel(msgspec.Struct, frozen=True, kw_only=True):
-    """What people and programs need to know of a kind."""
+    """The description of one channel kind."""
 
     title: str
     needs: tuple[ChannelField, ...]
     takes: tuple[ChannelField, ...] = ()
-    """What may be given besides."""
+    """Optional fields."""
     get: str
-    """Where people find what it needs."""
+    """Help text on where to find the required values."""
     url: str = ""
-    """Where the service is, unless another address is given."""
+    """Default URL of the service."""
     hosts: tuple[str, ...] = ()
-    """Hosts, or the ends of their names, whose addresses belong to the service."""
+    """Host names of the service; a leading dot matches any subdomain."""
     apart_seconds: float = 0.0
-    """So much time the service wants between two notices."""
+    """Minimum interval between two notifications."""
 
 
 KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
@@ -132,7 +133,7 @@ KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
 
 
 def service_at(url: str) -> ChannelKind | None:
-    """Return the kind whose service an address belongs to."""
+    """Return the channel kind whose service hosts the URL."""
     host = urlsplit(url).hostname or ""
     for kind, about in KINDS.items():
         if any(

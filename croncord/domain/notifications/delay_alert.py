@@ -1,7 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""When the cluster's own delay raises an alert, and when the alert ends. Since feature level 4. Pure.
+"""The alert for scheduled runs that the cluster delays, from feature level 4 on.
 
-The rule counts minutes with delayed runs, not the runs: one failover or stall can delay thousands of them.
+The rule counts minutes with delayed runs, not the runs: one failover or stall can delay thousands
+of them.
 """
 
 from datetime import datetime, timedelta
@@ -35,7 +36,7 @@ class Delays(Value, frozen=True, kw_only=True):
         return tuple(it for it in self.minutes if -timedelta(minutes=1) < now - it < _WINDOW)
 
     def has_ended(self, now: datetime) -> bool:
-        """Whether an alert is open although its cause is gone."""
+        """Return whether an alert is open although its cause is gone."""
         return self.alerted_at is not None and not self.recent(now)
 
     def with_delay(self, at: datetime, now: datetime) -> "Delays":
@@ -47,10 +48,10 @@ class Delays(Value, frozen=True, kw_only=True):
 
 
 def delayed_at(run: Run) -> datetime | None:
-    """Return when the cluster's delay skipped a finished run or made it start late; None if it did not."""
+    """Return when cluster delay skipped a finished run or started it late, if it did."""
     if run.reason is Reason.CLUSTER_DELAY:
         return run.finished_at
-    if run.started_at is None or run.assigned_at != run.decided_at:  # it may have waited on purpose
+    if run.started_at is None or run.assigned_at != run.decided_at:  # it may have been queued
         return None
     is_late = run.started_at - run.due_at > timedelta(seconds=LATE_START_SECONDS)
     return run.started_at if is_late and is_scheduled(run) else None

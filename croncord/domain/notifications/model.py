@@ -1,9 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""What is told about jobs, to whom, and how far it got: the agreed values. Frozen.
+"""Immutable notification values of the replicated state.
 
-A *notice* says what happened. A *channel* is where notices go: a chat, a pager, mail addresses, a program. A *delivery* is one notice on its way to one channel; it stays agreed until a
-leader has confirmed it. A *watch* is what the cluster remembers of a job in order to tell of trouble
-once and of its end.
+- A `Notice` is a notification about an event.
+- A `Channel` is a destination: a chat, a pager, email addresses or a program.
+- A `Delivery` is one notification for one channel. It stays pending until a leader confirms it.
+- A `Watch` is a job's alert state, which ensures that each alert and recovery is sent once.
 """
 
 from collections.abc import Mapping
@@ -43,12 +44,12 @@ Kind = Literal[
     "test",
 ]
 USUAL_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
-"""What is told of jobs when nobody says otherwise."""
+"""The job events that send notifications by default."""
 JOB_KINDS: tuple[JobKind, ...] = (*USUAL_KINDS, "success")
 CHANNEL_SEAL = "channel:"
-"""What is secret about a channel is sealed under this and its name."""
+"""Prefix of the name under which a channel's credentials are encrypted."""
 CALENDAR_SEAL = "calendar:"
-"""The address of a calendar is sealed under this and the calendar's name."""
+"""Prefix of the name under which a calendar's URL is encrypted."""
 SMTP_SEAL = "notify:smtp"
 HEARTBEAT_SEAL = "notify:heartbeat"
 ChannelKind = Literal[
@@ -66,13 +67,13 @@ ChannelKind = Literal[
     "webhook",
     "command",
 ]
-"""`croncord.domain.notifications.channel_kinds` says what each needs."""
+"""See `KindOfChannel` for the fields that each kind requires."""
 
 
 class _Value(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """Base, as `croncord.domain.model.Value`, which needs this module."""
+    """Like `Value`, which cannot be imported because its module imports this one."""
 
 
 Kinds = Annotated[tuple[JobKind, ...], msgspec.Meta(max_length=12), since(2, "success")]
@@ -84,19 +85,19 @@ class Notify(_Value, frozen=True, kw_only=True):
     """A job's notification settings: the events to report and the channels to notify."""
 
     on: Kinds = ()
-    """Empty: as the cluster's settings say."""
+    """Empty means the cluster's default."""
     channels: Channels = ()
-    """Empty: as the cluster's settings say."""
+    """Empty means the cluster's default."""
     too_long_seconds: Annotated[int, msgspec.Meta(ge=1, le=366 * 86400)] | None = None
-    """A run that takes longer is told of while it runs; None: never."""
+    """Alert while a run is still running after this long; None for no alert."""
     muted: bool = False
-    """Tell nobody anything."""
+    """Send no notifications for the job."""
     ignore_unusual: Annotated[bool, since(2)] = False
-    """Do not look for runs that are far from what is usual for the job."""
+    """Disable the detection of unusual runs."""
 
 
 class Channel(_Value, frozen=True, kw_only=True):
-    """Where notices go."""
+    """A destination for notifications."""
 
     name: ChannelName
     kind: Annotated[
@@ -109,18 +110,18 @@ class Channel(_Value, frozen=True, kw_only=True):
         since(4, "alertmanager"),
     ]
     shown: str
-    """What people may see of it: the host of an address, not its path, which may be a secret."""
+    """The part shown to users: the URL's host without the path, which may be a secret."""
     sealed: bytes = b""
-    """Its address, and its key if it has one, encrypted; see `croncord.protocol.ports.Vault`."""
+    """The encrypted URL and key, if any; see `Vault`."""
     key_id: str = ""
-    """Which key it was encrypted with."""
+    """ID of the encryption key."""
     to: tuple[MailAddress, ...] = ()
     command: str = ""
-    """A name in the list of commands that each node's own settings allow."""
+    """Name of a command that each node's own settings must allow."""
     chat: Annotated[str, since(2)] = ""
-    """Of Telegram: the id of the chat."""
+    """For Telegram: the chat ID."""
     body: Annotated[str, since(2)] = ""
-    """Of a webhook: the JSON it is given, with names in braces; empty: the usual one."""
+    """For a webhook: a JSON template with placeholders in braces; empty for the default payload."""
     updated_at: _Moment
     updated_by: str
 
@@ -138,7 +139,7 @@ class SmtpOAuth(_Value, frozen=True, kw_only=True):
 
 
 class Smtp(_Value, frozen=True, kw_only=True):
-    """The server that takes mail."""
+    """SMTP server settings."""
 
     host: str = ""
     port: int = 587
@@ -152,10 +153,10 @@ class Smtp(_Value, frozen=True, kw_only=True):
 
 
 class Heartbeat(_Value, frozen=True, kw_only=True):
-    """An address that the leader calls for ever, so that somebody outside notices when it stops."""
+    """A URL that the leader calls periodically, so that an external monitor detects outages."""
 
     shown: str = ""
-    """Empty: no heartbeat."""
+    """Empty if the heartbeat is off."""
     sealed: bytes = b""
     key_id: str = ""
     every_seconds: int = 60
@@ -177,41 +178,41 @@ class ReportPlan(_Value, frozen=True, kw_only=True):
     """Settings of the weekly report, which lists runs, failures and jobs that became slower."""
 
     channels: Channels = ()
-    """Of kind `email`; empty: no report."""
+    """Email channels only; empty disables the report."""
     weekday: Weekday = "monday"
     hour: Annotated[int, msgspec.Meta(ge=0, le=23)] = 8
     timezone: Annotated[str, msgspec.Meta(max_length=64)] = "UTC"
 
 
 class NotifySettings(_Value, frozen=True, kw_only=True):
-    """What holds for all jobs that say nothing else, and for the cluster itself."""
+    """Cluster-wide notification settings, including the defaults for jobs."""
 
     on: Kinds = USUAL_KINDS
     channels: Channels = ()
     routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200), since(2)] = ()
-    """Who is told of jobs that name no channel, before the channels above."""
+    """Routing rules for jobs without their own channels. They take precedence over `channels`."""
     report: Annotated[ReportPlan, since(2)] = ReportPlan()
     reported_at: Annotated[_Moment | None, since(2)] = None
-    """Until when reports were sent, or since when they are wished."""
+    """End of the last reported period, or when reports were enabled."""
     smtp: Smtp = Smtp()
     heartbeat: Heartbeat = Heartbeat()
     no_quorum: bool = True
-    """Whether a node that sees no majority tells the channels above."""
+    """Whether a node that loses quorum notifies `channels`."""
     url: str = ""
-    """Where links in notices lead while there is no public address."""
+    """Base URL of links in notifications if `public_url` is not set."""
     public_url: Annotated[str, since(2)] = ""
-    """Where people reach the cluster, as a node was told."""
+    """The cluster's public URL, from a node's settings."""
     updated_at: _Moment | None = None
     updated_by: str = ""
 
     @property
     def reached_at(self) -> str:
-        """Where people reach the cluster; empty when nobody said."""
+        """The URL at which users reach the cluster; empty if none is set."""
         return self.public_url or self.url
 
 
 class Notice(_Value, frozen=True, kw_only=True):
-    """What happened."""
+    """A notification about an event."""
 
     # `level.since` here and in `Watch`: from Python 3.14 on, a plain `since` means the field.
     kind: Annotated[
@@ -223,7 +224,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     job_id: str = ""
     job: str = ""
     calendar: Annotated[str, feature_level.since(2)] = ""
-    """Of `calendar`: its name."""
+    """For `calendar`: the calendar's name."""
     run_id: str = ""
     state: str = ""
     reason: str = ""
@@ -233,55 +234,55 @@ class Notice(_Value, frozen=True, kw_only=True):
     exit_code: int | None = None
     signal: int | None = None
     failures: int = 0
-    """How many runs in a row did not succeed."""
+    """Consecutive unsuccessful runs."""
     still: Annotated[int, feature_level.since(2)] = 0
-    """Of `recovery` and `success`: on how many other nodes the job is in trouble."""
+    """For `recovery` and `success`: the number of other nodes on which an alert is still open."""
     must_end_by: Annotated[_Moment | None, feature_level.since(2)] = None
-    """Of `too_long`: when the run must have ended, if that is what it is told for."""
+    """For `too_long`: the run's deadline, if the notification is about it."""
     since: _Moment | None = None
-    """Of `late`: since when nothing succeeded. Of `delayed`: since when runs are delayed."""
+    """For `late`: start of the period without a success. For `delayed`: start of the delays."""
     more: int = 0
     """How many more runs (`missed`) or deadlines (`too_long`) this notification covers."""
     source: Annotated[str, feature_level.since(4)] = ""
-    """Of `missed`: what caused the run, a value of `croncord.domain.runs.gates.Source`."""
+    """For `missed`: the cause of the run, a value of `Source`."""
     leaves_alert_open: Annotated[bool, feature_level.since(4)] = False
-    """Of `success`: the run was for an older due time than that of an open alert."""
+    """For `success`: the run was for an older due time than that of an open alert."""
     detail: str = ""
     excerpt: str = ""
-    """The end of the output; secrets are masked in it."""
+    """The end of the logs, with secrets masked."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):
-    """One time that a node tried to hand a notice over."""
+    """One attempt to deliver a notification."""
 
     at: _Moment
     by: str
-    """`node:n1`."""
+    """The sending node, such as `node:n1`."""
     error: str = ""
-    """Empty: the channel took it."""
+    """Empty if the channel accepted the notification."""
     answer: Annotated[str, since(2)] = ""
-    """What the channel said when it took it."""
+    """The channel's response on success."""
 
 
 class Delivery(_Value, frozen=True, kw_only=True):
-    """One notice on its way to one channel."""
+    """The delivery of one notification to one channel."""
 
     id: str
-    """A function of what is told and to whom; receivers can know a repetition by it."""
+    """Derived from the notification and the channel, so that receivers can detect duplicates."""
     channel: str
     notice: Notice
     state: Literal["pending", "delivered", "dropped"] = "pending"
     created_at: _Moment
     next_at: _Moment
-    """When it is tried next, at the earliest."""
+    """Earliest time of the next attempt."""
     tries: int = 0
     attempts: tuple[DeliveryAttempt, ...] = ()
-    """The last ten."""
+    """The last ten attempts."""
     finished_at: _Moment | None = None
     detail: str = ""
-    """Why it was dropped, or who of several receivers refused it."""
+    """Why it was dropped, or which recipients rejected it."""
     left: Annotated[tuple[str, ...], since(2)] = ()
-    """Who of several receivers is still to get it, once others have; empty: all of them."""
+    """The remaining recipients after a partial delivery; empty means all."""
     sent_by: Annotated[str, since(4)] = ""
     """The node that has transmitted the email and waits for the server's confirmation."""
     unconfirmed: Annotated[int, since(4)] = 0
@@ -302,18 +303,18 @@ class Unmet(_Value, frozen=True, kw_only=True):
 
 
 class Watch(_Value, frozen=True, kw_only=True):
-    """What is remembered of a job in order to tell of trouble once, and of its end."""
+    """A job's alert state, which ensures that each alert and recovery is sent once."""
 
     trouble: dict[str, str] = {}
-    """What is wrong since the last success: kind of notice by lane (the node of an every-node job)."""
+    """Open alerts: the notification kind by scope (the node of a per-node job, else empty)."""
     long_runs: tuple[str, ...] = ()
-    """Open runs that were told of as `too_long`."""
+    """Active runs that were already reported as `too_long`."""
     deadlines: Annotated[dict[str, bool], feature_level.since(2)] = {}
-    """Open runs that were told of because of `must_end_by`; whether that time had come."""
+    """Active runs that were reported for `must_end_by`, with whether the deadline had passed."""
     since: _Moment | None = None
-    """With `expect_within_seconds`: the last success, or since when one is expected."""
+    """For `expect_within_seconds`: the last success, or when monitoring started."""
     is_late: bool = False
-    """Whether `late` was told and nothing has succeeded since."""
+    """Whether `late` was reported and no run has succeeded since."""
     trouble_due: Annotated[dict[str, _Moment], feature_level.since(4)] = {}
     """The newest due time that each entry of `trouble` is about."""
     skipping: Annotated[tuple[str, ...], feature_level.since(4)] = ()

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""When something is told about a job, when a delivery is tried again. Pure decisions."""
+"""Pure rules for job notifications and delivery retries."""
 
 from datetime import datetime, timedelta
 
@@ -12,12 +12,12 @@ from croncord.domain.runs.policy import overlap_scope
 from croncord.domain.runs.record import Run
 
 KEPT_FOR = timedelta(hours=24)
-"""A delivery that nobody took for so long is dropped."""
+"""A delivery that is still pending after this long is dropped."""
 TRIES_MIN = 20
-"""But not before so many tries: the clock may have been ahead, or all nodes were off."""
+"""Minimum attempts before that: the clock may have been ahead, or all nodes down."""
 _FIRST_DELAY_SECONDS = 15.0
 _DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
-"""For channels that cannot be reached, and for those that answer and refuse."""
+"""Maximum retry delay, by whether the channel responded (with a rejection)."""
 LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
 UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
 """The delays before another copy of an email that was transmitted but not confirmed."""
@@ -32,7 +32,7 @@ KIND_OF: dict[RunState, JobKind] = {
 
 
 class Judgement(msgspec.Struct, frozen=True):
-    """What a final row leads to."""
+    """The notifications and the new alert state that result from a finished run."""
 
     kinds: tuple[JobKind, ...]
     watch: Watch
@@ -41,12 +41,12 @@ class Judgement(msgspec.Struct, frozen=True):
 
 
 def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
-    """Return which kinds of notices are made of a job."""
+    """Return the kinds of notifications that are enabled for a job."""
     return () if job.spec.notify.muted else job.spec.notify.on or settings.on
 
 
 def channels_of(job: Job, settings: NotifySettings) -> tuple[str, ...]:
-    """Return the names of the channels that a job's notices go to, each once."""
+    """Return the names of a job's notification channels, without duplicates."""
     routed = [name for route in settings.routes if _fits(job, route) for name in route.channels]
     return tuple(dict.fromkeys(job.spec.notify.channels or routed or settings.channels))
 
@@ -58,10 +58,9 @@ def _fits(job: Job, route: Route) -> bool:
 
 
 def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgement:
-    """Return the notifications for a finished run below feature level 4, and the new alert state.
+    """Return the notifications and alert state for a finished run below feature level 4.
 
-    Killed and skipped runs neither open nor end an alert. `croncord.domain.notifications.alert_rules` has the
-    current rule.
+    Killed and skipped runs neither open nor end an alert. `judge_run` is the current rule.
     """
     wanted = kinds_of(job, settings)
     place = overlap_scope(job.spec.target, row.target)
@@ -94,10 +93,10 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgem
 
 
 def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
-    """Whether a job has had no success for longer than it says, and that was not told yet.
+    """Return whether a job has exceeded `expect_within_seconds` without an alert so far.
 
-    Nothing is expected of a paused job. A pause of the whole cluster is no excuse: a forgotten one is
-    just what this is to find.
+    A paused job is exempt. A cluster-wide pause is not, because this alert should reveal a
+    forgotten one.
     """
     limit = job.spec.expect_within_seconds
     if limit is None or watch.since is None or watch.is_late or job.spec.paused:
@@ -106,7 +105,7 @@ def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
 
 
 def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
-    """Whether a run goes on for longer than its job says, and that was not told yet."""
+    """Return whether a run has exceeded `notify.too_long_seconds` without an alert so far."""
     limit = job.spec.notify.too_long_seconds
     if limit is None or run.state is not RunState.RUNNING or run.claimed_at is None:
         return False
@@ -114,25 +113,25 @@ def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
 
 
 def is_news(run_id: str, deadline: datetime, watch: Watch, now: datetime) -> bool:
-    """Whether a run's deadline is to be told of: once before it has come, and once after."""
+    """Return whether a deadline alert is due: once before the deadline, and once after it."""
     told = watch.deadlines.get(run_id)
     return told is None or (not told and now >= deadline)
 
 
 def with_long_run(job: Job, run: Run, watch: Watch) -> Watch:
-    """Remember that a run was told of as taking too long; its success ends that."""
+    """Record that a run was reported as taking too long. Its success resolves the alert."""
     watch = msgspec.structs.replace(watch, long_runs=(*watch.long_runs, run.id))
     return with_trouble(job, run, watch)
 
 
 def with_trouble(job: Job, run: Run, watch: Watch) -> Watch:
-    """Remember that a run was told of before its end; its success is then the end of trouble."""
+    """Open an alert for an active run, so that its success counts as a recovery."""
     trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | watch.trouble
     return msgspec.structs.replace(watch, trouble=trouble)
 
 
 def started_anew(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watch:
-    """Return the watch of a job that was saved, paused or resumed."""
+    """Return the alert state of a job after it was saved, paused or resumed."""
     trouble = {
         place: kind
         for place, kind in watch.trouble.items()
@@ -154,7 +153,7 @@ def started_anew(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watc
 
 
 def next_try(at: datetime, tries: int, *, reached: bool) -> datetime:
-    """Return when a delivery is tried again after `tries` failures: 15 s, twice that, and so on."""
+    """Return the time of the next attempt after `tries` failures; the delay doubles from 15 s."""
     doublings = min(max(tries - 1, 0), 10)
     seconds = min(_FIRST_DELAY_SECONDS * 2**doublings, _DELAY_SECONDS_MAX[reached])
     return at + timedelta(seconds=seconds)

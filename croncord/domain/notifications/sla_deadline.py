@@ -1,6 +1,6 @@
-"""By when a run must have ended: `must_end_by` of its job, a time of day or a length of time.
+"""Run deadlines (SLA): a job's `must_end_by` is a time of day or a duration.
 
-Not for what applies commands: nodes may know other time zones.
+The state machine must not use this module, because nodes may have different time zone data.
 """
 
 import re
@@ -15,9 +15,9 @@ _CLOCK: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", re.ASCII)
 
 
 def deadline(must_end_by: str, timezone: str, due: datetime) -> datetime:
-    """Return the first such time of day after a run was due, or so long after it.
+    """Return the next such time of day after `due`, or `due` plus the duration.
 
-    Raises ValueError when the text says neither.
+    Raises ValueError if `must_end_by` is neither.
     """
     if clock := _CLOCK.fullmatch(must_end_by):
         at = time(int(clock[1]), int(clock[2]), tzinfo=zone_info(timezone))

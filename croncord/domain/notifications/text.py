@@ -1,4 +1,4 @@
-"""A notice in words, and as the JSON that webhooks and commands are given. Pure."""
+"""Rendering of notifications as text, and as the JSON payload for webhooks and commands."""
 
 import re
 from datetime import datetime, timedelta
@@ -37,11 +37,11 @@ _DROPPED_BECAUSE = {
     "expired": "it expired before it could start",
 }
 _CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
-"""What calls a whole channel in chats that do not ask for `<!channel>`."""
+"""Mentions that notify a whole channel in chats that do not require `<!channel>`."""
 
 
 def headline(notice: Notice) -> str:
-    """Return one sentence without a full stop, fit for the subject of a mail."""
+    """Return one sentence without a final period, suitable as an email subject."""
     job = notice.job or "a job"
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_row(notice)}",
@@ -72,7 +72,7 @@ def headline(notice: Notice) -> str:
 
 
 def text(notice: Notice, link: str = "") -> str:
-    """Return all that is told, in lines; plain text."""
+    """Return the whole notification as plain text."""
     lines = [f"CronCord: {headline(notice)}.", *circumstances(notice)]
     if link:
         lines.append(link)
@@ -82,7 +82,7 @@ def text(notice: Notice, link: str = "") -> str:
 
 
 def circumstances(notice: Notice) -> list[str]:
-    """Return what is told besides the headline, the link and the output."""
+    """Return the lines other than the headline, the link and the log excerpt."""
     if notice.kind == "report":
         return readable(notice.detail).split("\n")[1:]
     lines = []
@@ -102,14 +102,14 @@ def circumstances(notice: Notice) -> list[str]:
 
 
 def output(notice: Notice) -> str:
-    """Return the end of the output where it tells why, without what only a terminal obeys."""
+    """Return the log excerpt of a failed or lost run, without terminal control sequences."""
     if notice.kind not in ("failure", "lost"):
         return ""
     return readable(notice.excerpt.rstrip())
 
 
 def link_to(url: str, notice: Notice) -> str:
-    """Return the address of the run's page, else of the job's; empty when there is none."""
+    """Return the URL of the run's page, or else the job's; empty if there is none."""
     if not url:
         return ""
     has_no_record_yet = notice.state == "running" and not notice.node  # an external run
@@ -119,11 +119,11 @@ def link_to(url: str, notice: Notice) -> str:
 
 
 def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> dict[str, Any]:
-    """Return what a webhook is sent.
+    """Return the default webhook payload.
 
-    `text` is what Slack's incoming webhooks show, and those that took over their form; `&`, `<` and
-    `>` in it are escaped as Slack asks, and an invisible character stands in `@channel`, so that no
-    job's output can call a whole channel. The other fields are for programs. `id` is the same when a notice comes a second time.
+    `text` is for Slack-compatible incoming webhooks. It is escaped for Slack, and mentions such as
+    `@channel` are disabled so that a job's logs cannot notify a whole channel. The other fields are
+    for programs. `id` stays the same if a notification is delivered twice.
     """
     link = link_to(url, notice)
     job, run = None, None
@@ -158,12 +158,12 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
 
 
 def calls_nobody(words: str) -> str:
-    """Put an invisible character into `@channel` and its kin, so that they are only words."""
+    """Disable `@channel` and similar mentions by inserting a zero-width space."""
     return _CALLS_MANY.sub("@\u200b", words)
 
 
 def slack_escaped(words: str) -> str:
-    """Return text that Slack shows as it is."""
+    """Escape text so that Slack displays it literally."""
     return calls_nobody(words).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
@@ -229,7 +229,7 @@ def _deadline(job: str, notice: Notice) -> str:
 
 
 def _for(notice: Notice) -> str:
-    """Tell the time since the tick was due; the notice does not hold when the run was claimed."""
+    """Describe the time since the scheduled time; a notification has no claim time."""
     if notice.nominal_time is None:
         return ""
     passed = max(notice.at - notice.nominal_time, timedelta())

@@ -1,12 +1,12 @@
-"""Commands that a script prints on lines of their own. Pure.
+"""Parsing of the `::` commands that a script prints on separate lines.
 
-    ::progress 40            a number from 0 to 100; the last one counts
-    ::metric rows=1200       a name and a number; the last one of each name counts
-    ::notice text            an annotation for the run's page
-    ::output key=value       a value for downstream runs, see `croncord.protocol.script_outputs`
+- `::progress 40`: a number from 0 to 100; the last value wins
+- `::metric rows=1200`: a named number; the last value of each name wins
+- `::notice text`: an annotation for the run's page
+- `::output key=value`: a value for downstream runs, see `croncord.protocol.script_outputs`
 
-An invalid output is recorded as rejected. Other lines that are invalid or exceed a limit are ignored,
-so a script cannot make its run record large. All lines remain in the log.
+An invalid output is recorded as rejected. Other lines that are invalid or exceed a limit are
+ignored, so a script cannot make its run record large. All lines remain in the log.
 """
 
 import math
@@ -19,9 +19,9 @@ from croncord.domain.runs.record import Messages
 from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Outputs
 
 NAMES_MAX: Final = 50
-"""How many metrics one run may have."""
+"""The maximum number of metrics per run."""
 NOTICES_MAX: Final = 20
-"""The last of them are kept."""
+"""Only the most recent annotations are kept."""
 NOTICE_CHARACTERS_MAX: Final = 500
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
@@ -38,7 +38,6 @@ class MessageReader:
         self._outputs = Outputs()
 
     def feed(self, stream: int, data: bytes) -> None:
-        """Read the next piece of a stream."""
         for line in self._lines.feed(stream, data):
             self._read(line)
 
@@ -57,7 +56,7 @@ class MessageReader:
 
 
 def with_line(messages: Messages, line: str) -> Messages | None:
-    """Return the messages with what a line adds; None when it is no message."""
+    """Return the messages updated with one line; None if it is not a valid command."""
     word, _, rest = line.removeprefix("::").partition(" ")
     rest = rest.strip()
     if word == "progress":

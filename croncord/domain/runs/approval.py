@@ -22,5 +22,5 @@ class Request(Value, frozen=True, kw_only=True):
     by: str
     """The user or token; for a webhook or ping, the creator of the URL."""
     owners: tuple[str, ...] = ()
-    """Whom `by` counted as at that time; see `croncord.state.accounts.owners_of`."""
+    """The identities that `by` counted as at that time; see `owners_of`."""
     reviews: tuple[Review, ...] = ()

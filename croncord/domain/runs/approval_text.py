@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The inputs of a run as an approver reads them: one quoted line each, which no value can imitate."""
+"""Run inputs formatted for an approver: one quoted line each, which no value can spoof."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -14,7 +14,7 @@ _ESCAPED: Final = re.compile(
 
 
 def quoted(value: str, limit: int | None = None) -> str:
-    """Return a value in double quotes on one line; with a limit, at most that many of its characters."""
+    """Return a value in double quotes on one line, truncated to `limit` characters."""
     text = _ESCAPED.sub(_escape, value[:limit])
     if limit is None or len(value) <= limit:
         return f'"{text}"'
@@ -31,7 +31,7 @@ def input_lines(
     files: Mapping[str, str],
     limit: int | None = None,
 ) -> list[str]:
-    """Return one line for each input file, secret parameter and value. See `quoted` for the limit."""
+    """Return one line per input file, secret parameter and value; see `quoted` for `limit`."""
     return [
         *(f"{name}: file {quoted(file, limit)}" for name, file in files.items()),
         *(f"{name}: secret" for name in secrets),

@@ -1,9 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Distinguishes a job's own overlap from the cluster's delay, from feature level 4 on. Pure.
+"""Deferred runs: a job's own overlap versus the cluster's delay, from feature level 4 on.
 
-A run is active for longer than its script runs: it waits for its assignment, its claim and the commit of
-its result. With `overlap = "skip"`, a scheduled run that finds an active run is therefore *deferred*. It is
-queued until the script's real start and duration show whether the two would have overlapped on time.
+A run is active for longer than its script runs: it waits for its assignment, its claim and the
+commit of its result. With `overlap = "skip"`, a scheduled run that finds an active run is therefore
+*deferred*. It is queued until the script's real start and duration show whether the two would have
+overlapped on time.
 """
 
 from datetime import datetime, timedelta
@@ -20,14 +21,14 @@ ON_TIME: Final = timedelta(seconds=1)
 
 
 class Skip(NamedTuple):
-    """Why a scheduled run does not start."""
+    """The reason why a scheduled run does not start."""
 
     reason: Reason
     detail: str
 
 
 class ScriptTime(NamedTuple):
-    """When a script started, and for how long it has run at least."""
+    """A script's start time, and a lower bound of its duration."""
 
     started_at: datetime
     duration: timedelta
@@ -46,7 +47,7 @@ def script_time(run: Run) -> ScriptTime | None:
 
 
 def is_scheduled(run: Run) -> bool:
-    """Whether the job's schedule created the run."""
+    """Return whether the job's schedule created the run."""
     return gates_of(run).overlap == "policy"
 
 
@@ -66,7 +67,7 @@ def ready_at(run: Run, job: Job, now: datetime) -> datetime:
 def skip_for(
     scheduled_at: datetime, earlier: Run, job: Job, script: ScriptTime | None, now: datetime
 ) -> Skip | None:
-    """Return why a scheduled time is skipped because of another run; None if it is not, as far as is known."""
+    """Return why `earlier` causes a scheduled time to be skipped; None if it does not so far."""
     created_at = earlier.nominal_time if is_scheduled(earlier) else earlier.decided_at
     if max(created_at, earlier.nominal_time) - scheduled_at > ON_TIME:
         return None

@@ -1,6 +1,6 @@
-"""A row of the ledger as sentences: what was decided, by whom, by which rule. Pure.
+"""Explanation of a run record as a timeline of decisions, actors and rules.
 
-Every state and every reason of a row has its sentence here; `croncord.service.jobs.why` finds the row.
+Every state and reason has a sentence here. `croncord.service.jobs.why` looks up the record.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,14 +22,14 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     at: datetime | None
     text: str
     node: str | None = None
-    """The machine that decided it or on which it happened."""
+    """The node that made the decision or on which the event happened."""
     term: int | None = None
     rule: str | None = None
-    """The field of the job, or the rule of the cluster, that made it so."""
+    """The job field or cluster rule that caused it."""
 
 
 def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
-    """Tell a row from its decision to where it stands; `spec` is the definition it pinned."""
+    """Return the timeline of a run. `spec` is the job definition that the run pinned."""
     told = [_due(run, spec), _decision(run, spec)]
     if run.approval is not None and run.approval.at is not None:
         text = f"{actor(run.approval.by)} approved the run."
@@ -41,14 +41,14 @@ def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
 
 
 def when(instant: datetime) -> str:
-    """Return an instant as sentences write it."""
+    """Format a UTC time, with milliseconds only if they are not zero."""
     text = f"{instant:%Y-%m-%d %H:%M:%S}"
     thousandths = instant.microsecond // 1000
     return f"{text}.{thousandths:03d} UTC" if thousandths else f"{text} UTC"
 
 
 def span(seconds: float) -> str:
-    """Return a length of time, rounded to what matters: `7 s`, `90 min`, `3 h`."""
+    """Format a rounded duration, such as `7 s`, `90 min` or `3 h`."""
     for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * size:
             return f"{seconds / size:.1f}".removesuffix(".0") + f" {unit}"
@@ -56,7 +56,7 @@ def span(seconds: float) -> str:
 
 
 def actor(by: str) -> str:
-    """Return who decided, as a person says it."""
+    """Return the display name of an actor."""
     kind, _, name = by.partition(":")
     if not by:
         return "the cluster"
@@ -64,7 +64,7 @@ def actor(by: str) -> str:
 
 
 def approver(run: Run) -> str:
-    """Return whose approval a run waits for."""
+    """Describe who may approve a run, and until when."""
     assert run.approval is not None, "it was asked for"
     who = f"an {run.approval.role} of the job"
     other = f" other than {run.approval.asked_by}" if run.approval.asked_by else ""
@@ -377,6 +377,5 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
 
 
 def step_json(told: Step) -> dict[str, object]:
-    """Return a sentence as the API gives it."""
     fields: dict[str, object] = msgspec.structs.asdict(told)
     return fields | {"at": None if told.at is None else iso_utc(told.at)}

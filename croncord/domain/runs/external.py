@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Runs of external jobs: what the cluster remembers between pings, and when such a run is overdue.
+"""Runs of external jobs: the state between pings, and their timeouts.
 
 An external run gets its run record only when it ends, because no node runs it.
 """
@@ -13,9 +13,9 @@ from croncord.domain.runs.lifecycle import RunState
 DEFAULT_TIMEOUT_SECONDS: Final = 24 * 3600
 """Applies to jobs without `timeout_seconds`."""
 RUNS_MAX: Final = 100
-"""Active runs of one ping URL. As many ended runs are remembered."""
+"""Maximum number of active runs per ping URL, and of remembered ended runs."""
 MESSAGE_CHARACTERS_MAX: Final = 4000
-"""The end of the text that a run sends before its result."""
+"""Only this much of the end of the text that a run sends before its result is stored."""
 REPEAT_WINDOW: Final = timedelta(hours=1)
 """A ping that repeats a `rid` later than this belongs to a new run: some clients reuse their IDs."""
 
@@ -33,11 +33,10 @@ class ActiveRun(Value, frozen=True, kw_only=True):
     alerted_deadline: bool = False
 
     def is_timed_out(self, spec: JobSpec, now: datetime) -> bool:
-        """Whether the run's result is no longer awaited."""
         return now - self.started_at >= timedelta(seconds=timeout_seconds(spec))
 
     def needs_too_long_alert(self, spec: JobSpec, now: datetime) -> bool:
-        """Whether the run has exceeded `notify.too_long_seconds`, and no alert was sent yet."""
+        """Return whether the run has exceeded `notify.too_long_seconds` without an alert so far."""
         limit = spec.notify.too_long_seconds
         if limit is None or self.alerted_too_long:
             return False
@@ -45,7 +44,7 @@ class ActiveRun(Value, frozen=True, kw_only=True):
 
 
 class EndedRun(Value, frozen=True, kw_only=True):
-    """What is needed to recognize a repeated or late result of an external run."""
+    """The data needed to recognize a repeated or late result of an external run."""
 
     rid: str = ""
     state: RunState

@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The table of triggers against gates: which rules can stop, delay or report which kind of run.
+"""The table of the rules that can stop, delay or report each kind of run.
 
-The state machine, the planner and the notifier look a run's row up here instead of testing its trigger.
-docs/concurrency.md prints the table.
+The state machine, the scheduler and the notifier look up a run's rules here instead of testing its
+trigger. docs/concurrency.md prints the table.
 """
 
 from datetime import datetime
@@ -19,7 +19,7 @@ QUEUE_MAX: Final = 10_000
 
 
 class Source(StrEnum):
-    """What caused a run. More specific than `Trigger`, which scripts and the API see."""
+    """The cause of a run. More specific than `Trigger`, which scripts and the API see."""
 
     SCHEDULE = "schedule"
     CATCH_UP = "catch_up"
@@ -124,7 +124,6 @@ def source_of(run: Run) -> Source:
 
 
 def gates_of(run: Run) -> Gates:
-    """Return the rules for a run."""
     return GATES[source_of(run)]
 
 
@@ -147,7 +146,7 @@ def pause_when_due(run: Run, job: Job, *, is_cluster_paused: bool) -> Reason | N
 
 
 def outside_dates(job: Job, at: datetime) -> str:
-    """Say why the job's start or end date does not allow a run at that time; empty if they do."""
+    """Return why the job's start or end date forbids a run at that time; empty if allowed."""
     if job.spec.start_at is not None and at < job.spec.start_at:
         return "the job's start date (start_at) has not come yet"
     if job.spec.end_at is not None and at >= job.spec.end_at:
@@ -156,7 +155,7 @@ def outside_dates(job: Job, at: datetime) -> str:
 
 
 def queues(run: Run) -> bool:
-    """Whether the run waits for the job's active run even though the policy is `skip`."""
+    """Return whether the run waits for the job's active run even if the policy is `skip`."""
     overlap = gates_of(run).overlap
     if overlap == "queue_with_inputs":
         return bool(run.environment or run.secrets or run.given or run.approval)

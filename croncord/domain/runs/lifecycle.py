@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The states of a run and the moves between them, as a table.
+"""Run states and their transition table.
 
-House rules: every change of a run's state looks its move up here; this file knows no command, no
-node and no clock. The picture on the run page is drawn from the same table.
+Every state change must be looked up here. This module must not depend on commands, nodes or clocks.
+The diagram on the run page is drawn from the same table.
 """
 
 from enum import StrEnum
@@ -13,30 +13,30 @@ from croncord.domain.feature_level import since
 
 
 class RunState(StrEnum):
-    """What is known about a run."""
+    """The state of a run."""
 
     PENDING = "pending"
-    """Decided; waiting for its instant, its turn, capacity, or its node's claim."""
+    """Queued: waiting for its due time, its turn, capacity or its node's claim."""
     RUNNING = "running"
-    """A node has claimed it, durably, and started or is about to start the process."""
+    """A node has durably claimed it, and has started or is about to start the process."""
     SUCCEEDED = "succeeded"
-    """The process ended by itself with exit status 0."""
+    """The process exited with status 0."""
     FAILED = "failed"
-    """The process ended by itself with another exit status, or could not be started."""
+    """The process ended with another status, or could not be started."""
     TIMED_OUT = "timed_out"
-    """CronCord ended the process at its time limit."""
+    """CronCord killed the process at its timeout."""
     KILLED = "killed"
-    """CronCord ended the process, or kept it from starting, because somebody asked."""
+    """CronCord killed the process, or canceled its start, on request."""
     SKIPPED = "skipped"
-    """The tick was due and a rule said not to launch; the reason names the rule."""
+    """The run was due, but a rule prevented its start; the reason names the rule."""
     MISSED = "missed"
-    """The tick was due and could not be launched in its window; the reason says why."""
+    """The run could not start within its misfire window; see its reason."""
     LOST = "lost"
-    """The node went silent while this ran; it may or may not have finished."""
+    """The node became unreachable during the run, which may or may not have finished."""
 
 
 class RunEvent(StrEnum):
-    """What can happen to a run."""
+    """An event that can change the state of a run."""
 
     CLAIM = "claim"
     ASSIGN = "assign"
@@ -68,7 +68,7 @@ TRANSITIONS: MappingProxyType[RunState, dict[RunEvent, RunState]] = MappingProxy
             RunEvent.LOSE: RunState.LOST,
             RunEvent.RETRY: RunState.PENDING,
         },
-        # The silent node comes back: with the run still running, or with its result.
+        # The unreachable node reconnects, with the run still running or with its result.
         RunState.LOST: {
             RunEvent.RECONNECT: RunState.RUNNING,
             RunEvent.SUCCEED: RunState.SUCCEEDED,
@@ -89,12 +89,12 @@ OPEN_STATES = frozenset({RunState.PENDING, RunState.RUNNING})
 
 
 def move(state: RunState, event: RunEvent) -> RunState | None:
-    """Return the state after the event, or None when the table has no such move."""
+    """Return the state after the event, or None if the transition is not allowed."""
     return TRANSITIONS[state].get(event)
 
 
 class Trigger(StrEnum):
-    """Why a run exists."""
+    """The trigger that created a run."""
 
     SCHEDULE = "schedule"
     MANUAL = "manual"
@@ -104,55 +104,55 @@ class Trigger(StrEnum):
     AFTER = "after"
     EVERY_NODE = "every_node"
     ELSEWHERE = "elsewhere"
-    """It ran outside of the cluster, and somebody reported it. Since level 2."""
+    """An external run, reported through a ping URL. Since feature level 2."""
     TRIAL = "trial"
-    """Somebody tries a script that is not saved. Since level 2."""
+    """A test run of an unsaved script. Since feature level 2."""
 
 
 KnownTrigger = Annotated[Trigger, since(2, "elsewhere", "trial")]
 
 
 class Reason(StrEnum):
-    """Which rule or fault gave a run its state."""
+    """The rule or fault that caused a run's state."""
 
     OVERLAP = "overlap"
     PAUSED = "paused"
     CLUSTER_PAUSED = "cluster_paused"
     CALENDAR = "calendar"
     DST_GAP = "dst_gap"
-    """The schedule's wall time did not exist. `why` says so; nothing was due, so no row has it."""
+    """The scheduled wall time did not exist. Only `why` reports this; no run record has it."""
     DST_REPEAT = "dst_repeat"
-    """The wall time came a second time; told by `why` only, like the gap."""
+    """The wall time occurred a second time. Only `why` reports this."""
     QUEUE_FULL = "queue_full"
     LOCK_HELD = "lock_held"
     REPLACED = "replaced"
     LATE = "late"
     NO_QUORUM = "no_quorum"
-    """Due while nobody led, and not caught up."""
+    """Due while there was no leader, and not caught up."""
     NO_TARGET = "no_target"
     NO_CAPACITY = "no_capacity"
     NODE_DOWN = "node_down"
     NODE_RESTARTED = "node_restarted"
     RUNNER_KILLED = "runner_killed"
-    """What watched over the script was killed, so nobody knows how the script would have ended."""
+    """The shim was killed, so the script's result is unknown."""
     START_FAILED = "start_failed"
     DEPENDENCY_FAILED = "dependency_failed"
     LIMIT_MEMORY = "limit_memory"
     LIMIT_PROCESSES = "limit_processes"
     LIMIT_LOG = "limit_log"
     LIMIT_UNSUPPORTED = "limit_unsupported"
-    """No matching node can hold the run to `limits.cpu_percent`."""
+    """No matching node can enforce `limits.cpu_percent`."""
     REQUESTED = "requested"
     TIMEOUT = "timeout"
     EXPIRED = "expired"
     DELETED = "deleted"
     RESTORED = "restored"
-    """Open when a backup was taken, or due between the backup and its restore."""
+    """Active when a backup was taken, or due between the backup and its restore."""
     CLOCK_SET_BACK = "clock_set_back"
-    """The clock was set back behind ticks that had been decided. They come again, so this row is not
-    that of a tick but says when that was. Since level 2."""
+    """The clock was set back before scheduled times that were already processed, so they recur. The
+    record marks the clock change, not a scheduled run. Since feature level 2."""
     REFUSED = "refused"
-    """Somebody was asked to approve it, and did not. Since level 2."""
+    """An approver rejected the run. Since feature level 2."""
     OUTSIDE_DATES = "outside_dates"
     """Before the job's `start_at` or after its `end_at`. Since level 4."""
     PERMISSION_REVOKED = "permission_revoked"
@@ -166,5 +166,5 @@ class Reason(StrEnum):
 _SINCE_2 = since(2, "clock_set_back", "refused")
 _SINCE_4 = since(4, "outside_dates", "permission_revoked", "node_left", "cluster_delay")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
-"""A reason as a field of what is agreed."""
+"""A reason with its feature level marks, for fields of the replicated state."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]

@@ -53,7 +53,7 @@ def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
 
 
 def current_runs(runs: Iterable[Run]) -> list[Run]:
-    """Return the runs that no rerun has superseded, directly or through an upstream run, oldest first.
+    """Return the runs that no rerun has superseded, directly or upstream, oldest first.
 
     An active run always counts: it can still do its work with the inputs from before the rerun.
     """
@@ -93,7 +93,7 @@ def _newest(ordered: Sequence[Run]) -> list[Run]:
     known = {run.id for run in ordered}
 
     def slot_of(run: Run) -> str:
-        # Steps from below feature level 4 have no lane; their upstream run tells their paths apart.
+        # Steps from below feature level 4 have no lane; their upstream run identifies the path.
         has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
         return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
 
@@ -120,7 +120,7 @@ def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T
 
 
 def slots_overlap(first: str, second: str) -> bool:
-    """Whether two slots are the same, or one stands for the other."""
+    """Return whether two slots are the same, or one includes the other."""
     return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
 
 
@@ -158,7 +158,10 @@ def worst_state(states: Iterable[RunState]) -> RunState:
 
 
 def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
-    """Describe one run per node, as in "failed on 1 of 4 nodes"; `nodes` if some runs are not given."""
+    """Describe one run per node, as in "failed on 1 of 4 nodes".
+
+    Pass the total as `nodes` if some runs are not in `states`.
+    """
     state, total = worst_state(states), max(len(states), nodes)
     word = state.replace("_", " ")
     count = sum(it is state for it in states)
@@ -177,7 +180,7 @@ def describe_runs(runs: Collection[NodeRun]) -> str:
 
 
 class GroupOutcome(NamedTuple):
-    """The outcome of a job's runs in one workflow run, such as those on all nodes for one due time."""
+    """The outcome of a job's runs in one workflow run, such as on all nodes for one due time."""
 
     run: Run
     """The run that decides it: an active one, else the worst."""
@@ -191,7 +194,6 @@ class GroupOutcome(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether a run is queued or running."""
         return self.run.is_open
 
     @property
@@ -235,14 +237,14 @@ class StepOutcome(NamedTuple):
     group: GroupOutcome | None
     """None without a current run."""
     text: str
-    """What it waits for, or why it did not start."""
+    """The upstream jobs that it waits for, or why it did not start."""
 
 
 class WorkflowOutcome(NamedTuple):
     """The outcome of a workflow run."""
 
     steps: tuple[StepOutcome, ...]
-    """Each after the steps that it depends on."""
+    """In dependency order."""
 
     @property
     def state(self) -> WorkflowState:
@@ -337,7 +339,7 @@ _ABSENT: Final = ("skipped", "not_run")
 
 
 def meets_condition(wanted: Collection[str], result: StepResult) -> bool:
-    """Whether an upstream job's result is one of those that start a job; see `conditions`."""
+    """Return whether an upstream job's result starts a job; see `conditions`."""
     return result in ("success", "failure") and ("always" in wanted or result in wanted)
 
 

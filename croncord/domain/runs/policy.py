@@ -1,14 +1,14 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Decisions that need only values: retry delays, what overlaps, which node, which copies. Pure.
+"""Pure policies: retry delays, jitter, overlap scopes, node selection and log replication.
 
-**Copies of an output**, in BookKeeper's terms for one attempt: the *ensemble* is its replica set, every
-member is to have all of it, and what a majority has on disk, the *ack quorum*, is confirmed. A recovery
-that hears from so many members that none of the possible ack quorums is left out finds all that was
-confirmed.
+Log replication uses BookKeeper's terms. The *ensemble* is an attempt's replica set, and each of its
+members should store the whole log. Data is confirmed once a majority, the *ack quorum*, has it on
+disk. A recovery finds all confirmed data if the members that respond intersect every possible ack
+quorum.
 
-When members come and go, every node finds the same new keepers without asking: a member that was removed
-is replaced by the next one in the run's own order (rendezvous hashing, Thaler and Ravishankar 1998), so
-each removal moves only the outputs that the removed node had.
+After a membership change, every node computes the same replicas without coordination. A removed
+member is replaced by the next one in the run's own order (rendezvous hashing, Thaler and
+Ravishankar 1998), so a removal moves only the logs that the removed node had.
 """
 
 import hashlib
@@ -17,11 +17,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from croncord.domain.model import Node, Retries, Strategy, Target
 
 REPLICAS = 3
-"""How many nodes keep a run's output, the executing one included."""
+"""Number of nodes that store a run's logs, including the executing node."""
 
 
 def retry_delay_seconds(retries: Retries, failed_attempt: int) -> float | None:
-    """How long to wait before the next attempt; None when there is none."""
+    """Return the delay before the next attempt, or None if no retries are left."""
     if failed_attempt > retries.count:
         return None
     delay = retries.delay_seconds * retries.backoff ** (failed_attempt - 1)
@@ -29,22 +29,22 @@ def retry_delay_seconds(retries: Retries, failed_attempt: int) -> float | None:
 
 
 def jitter_seconds(limit_seconds: int, job_id: str, nominal_ms: int) -> float:
-    """Delay of a tick within [0, limit), the same whoever computes it, in whole milliseconds."""
+    """Return a deterministic delay in [0, limit), with millisecond resolution."""
     if limit_seconds == 0:
         return 0.0
     return _hash(job_id, str(nominal_ms)) % (limit_seconds * 1000) / 1000
 
 
 def overlap_scope(target: Target, node_name: str) -> str:
-    """Return what a job's runs overlap with: all of its runs, or those for one node where each has its own."""
+    """Return the scope of the concurrency policy: the node for per-node jobs, else empty."""
     return node_name if target.every_node or target.on_join or target.on_boot else ""
 
 
 def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
-    """Whether the job may run on the node at all.
+    """Return whether the node matches the target.
 
-    Release 0.1.0 kept the blanks around labels and compared them too. Targets still have them, nodes
-    lose theirs at their next start.
+    Release 0.1.0 kept and compared whitespace around labels. Targets still have it, whereas nodes
+    strip it at their next start.
     """
     if node.joining or (target.nodes and node.name not in target.nodes):
         return False
@@ -58,11 +58,12 @@ def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
 def choose_node(
     candidates: Sequence[str], strategy: Strategy, loads: Mapping[str, int], key: str, run_id: str
 ) -> str:
-    """Pick one of the candidates (at least one).
+    """Pick one of the candidates, which must not be empty.
 
-    `key` is stable per job: `hash` keeps a job on one node while that is up. `random` follows the
-    run id. The others take the node with the smallest of `loads`, ties broken by the run id: for
-    `least_loaded` that is what each node has in hand, for `spread` see `spread_loads`.
+    `key` is stable per job, so `hash` keeps a job on one node while that node is up. `random`
+    depends on the run ID. The other strategies pick the smallest of `loads` and break ties by the
+    run ID. For `least_loaded`, the load is the number of assigned runs; for `spread`, see
+    `spread_loads`.
     """
     if strategy == "hash":
         return max(candidates, key=lambda name: _hash(key, name))
@@ -73,10 +74,10 @@ def choose_node(
 
 
 def spread_loads(in_hand: Mapping[str, int], last: Sequence[str]) -> dict[str, int]:
-    """Return loads that spread a job: fewest of its own runs first, then the longest unused node.
+    """Return loads that prefer the fewest runs of the job, then the least recently used node.
 
-    `in_hand` counts the job's runs on each node, `last` names where its last runs went, the newest
-    last.
+    `in_hand` counts the job's assigned runs per node. `last` lists the nodes of its recent runs,
+    newest last.
     """
     rank = {name: place for place, name in enumerate(last, 1)}
     names = in_hand.keys() | rank.keys()
@@ -84,7 +85,7 @@ def spread_loads(in_hand: Mapping[str, int], last: Sequence[str]) -> dict[str, i
 
 
 def choose_replicas(run_id: str, executor: str, up: Sequence[str]) -> tuple[str, ...]:
-    """Nodes that keep the output: the executor, then others by rendezvous hashing (Thaler, Ravishankar)."""
+    """Return the nodes that store the logs: the executor, then others by rendezvous hashing."""
     others = sorted(
         (name for name in up if name != executor),
         key=lambda name: _hash(run_id, name),
@@ -94,27 +95,27 @@ def choose_replicas(run_id: str, executor: str, up: Sequence[str]) -> tuple[str,
 
 
 def keepers(run_id: str, replicas: Sequence[str], members: Collection[str]) -> tuple[str, ...]:
-    """Return the nodes that should hold a copy, those of the replica set first."""
+    """Return the nodes that should hold a copy, starting with those of the replica set."""
     kept = tuple(name for name in replicas if name in members)
     if not kept:
-        return ()  # nobody is left to copy it from
+        return ()  # no node is left to copy from
     others = [name for name in members if name not in kept]
     _, *following = choose_replicas(run_id, "", others)
     return kept + tuple(following[: max(0, REPLICAS - len(kept))])
 
 
 def ack_quorum(ensemble: int) -> int:
-    """Return how many of so many members must have a byte on disk before it is confirmed."""
+    """Return how many members must have data on disk before it is confirmed."""
     return ensemble // 2 + 1
 
 
 def recovery_quorum(ensemble: int) -> int:
-    """Return how many members a recovery must hear from to miss nothing that was confirmed."""
+    """Return how many members must respond for a recovery to find all confirmed data."""
     return max(1, ensemble - ack_quorum(ensemble) + 1)
 
 
 def confirmed(durable: Iterable[int], ensemble: int) -> int:
-    """Return how much is confirmed, given how much each member that answered has on disk."""
+    """Return the confirmed length, given the length on disk of each responding member."""
     found = sorted(durable, reverse=True)
     needed = ack_quorum(ensemble)
     return found[needed - 1] if len(found) >= needed else 0

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A run: one row of the launch ledger, and what its id is made of."""
+"""Run records and run IDs."""
 
 import base64
 import hashlib
@@ -21,12 +21,11 @@ from croncord.domain.runs.lifecycle import (
 )
 
 FILES_FROM: Final = 0x8000
-"""The numbers from here on are no attempts: what is kept under them are the files that one left, and
-under the first of them those that the run was given."""
+"""Attempt numbers from here on are storage keys for artifacts; the first is for input files."""
 
 
 class LogInfo(Value, frozen=True, kw_only=True):
-    """What is known about a run's output, once its node has closed it."""
+    """Metadata of an attempt's log, set when the log is closed."""
 
     bytes: int = 0
     lines: int = 0
@@ -34,35 +33,37 @@ class LogInfo(Value, frozen=True, kw_only=True):
     sha256: str = ""
     complete: bool = False
     recovered: Literal["", "quorum", "partial"] = ""
-    """How the cluster agreed on it when its node was lost: from enough copies that nothing which
-    was confirmed is missing, or from fewer. Empty when the node that wrote it closed it."""
+    """How the log was recovered after its node was lost: from enough copies to include all
+    confirmed data, or from fewer. Empty if the writing node closed it."""
 
 
 class RunFiles(Value, frozen=True, kw_only=True):
-    """What a script left in `$CRONCORD_FILES`; see `croncord.protocol.artifacts`."""
+    """The artifacts that a script wrote to `$CRONCORD_FILES`; see `croncord.protocol.artifacts`."""
 
     count: int = 0
     bytes: int = 0
     left_out: int = 0
-    """So many were not kept: they are beyond a limit, or no regular files."""
+    """Number of files that were not stored, because they exceed a limit or are not regular
+    files."""
     stored: LogInfo = LogInfo()
-    """What is agreed about the output that holds them; without a digest there is none."""
+    """Metadata of the log entry that stores them; without a digest, nothing is stored."""
 
 
 NO_FILES: Final = RunFiles()
-"""One object wherever a run left none: as the default itself it is left out of what older nodes read."""
+"""Shared by all runs without artifacts. Only this exact object is omitted as the default when
+encoding, which older nodes rely on."""
 
 
 class GivenFiles(Value, frozen=True, kw_only=True):
-    """The files that somebody started a run with; see `croncord.service.runs.input_files`."""
+    """The input files of a run; see `croncord.service.runs.input_files`."""
 
     run: str
-    """The run under whose id they are kept: of those on several nodes, the first."""
+    """ID of the run that stores them: the first one if the job runs on several nodes."""
     names: dict[str, str]
-    """By parameter."""
+    """File names by parameter."""
     files: RunFiles
     replicas: tuple[str, ...]
-    """Nodes that keep them, the one that took them first."""
+    """Nodes that store them, starting with the one that received the upload."""
 
 
 class Messages(Value, frozen=True, kw_only=True):
@@ -72,9 +73,9 @@ class Messages(Value, frozen=True, kw_only=True):
     """Percent."""
     metrics: dict[str, float] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()
-    """The last ones."""
+    """Only the most recent ones."""
     outputs: dict[str, str] = msgspec.field(default_factory=dict)
-    """Passed on to the runs of jobs that run after this one."""
+    """Passed to the runs of downstream jobs."""
     sealed_outputs: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
     """The encrypted true values of the outputs that masking changed."""
     sealed_for: Annotated[tuple[str, ...] | None, since(4)] = None
@@ -84,7 +85,7 @@ class Messages(Value, frozen=True, kw_only=True):
 
 
 class Kill(Value, frozen=True, kw_only=True):
-    """A request to end a run and how far it got."""
+    """A request to kill a run, and its progress."""
 
     requested_at: datetime
     by: str
@@ -97,7 +98,7 @@ class Kill(Value, frozen=True, kw_only=True):
 
 
 class Attempt(Value, frozen=True, kw_only=True):
-    """One earlier launch of a run."""
+    """An earlier attempt of a run."""
 
     number: int
     node: str
@@ -115,46 +116,46 @@ class Attempt(Value, frozen=True, kw_only=True):
 
     @property
     def lacks_log(self) -> bool:
-        """Whether it was lost and nothing is agreed about its output yet."""
+        """Whether it was lost and its log has not been recovered yet."""
         return self.state is RunState.LOST and bool(self.claimed_at) and not self.log.sha256
 
 
 class Reconnected(Value, frozen=True, kw_only=True):
-    """A run that was taken for lost, and whose node came back with it or with its result."""
+    """Marks a lost run whose node reconnected, with the run still running or with its result."""
 
     lost_at: Instant
     at: Instant
     had_ended: bool = False
-    """Whether its row had ended as lost: what follows from an end has happened then."""
+    """Whether the run had already finished as lost, with all the effects of finishing."""
 
 
 class Approval(Value, frozen=True, kw_only=True):
-    """The word of a second person, without which a run that was started by hand waits."""
+    """The approval by a second user that a run must wait for."""
 
     role: Literal["operator", "admin"]
-    """What they must be for the job."""
+    """The role that the approver needs for the job."""
     asked_by: str
-    """Who cannot approve it: who started it, or who made the secret address that did."""
+    """The requester, or the creator of the triggering webhook, who cannot approve the run."""
     until: Instant
-    """Then the run is skipped."""
+    """The run is skipped if it is not approved by then."""
     by: str = ""
-    """Who approved it."""
+    """The approver."""
     at: Instant | None = None
 
 
 PARAMETER_SEAL: Final = "parameter:"
-"""Before the name under which a value is sealed, so that none can pass for a secret of the cluster."""
+"""Prefix of the encryption name, so that a parameter cannot pass for a stored secret."""
 
 
 class GivenSecret(Value, frozen=True, kw_only=True):
-    """The value of a secret parameter, sealed with a key of the cluster secret."""
+    """The value of a secret parameter, encrypted with a key derived from the cluster secret."""
 
     name: str
     sealed: bytes
 
 
 class Inherited(Value, frozen=True, kw_only=True):
-    """What the steps of a workflow run pass on; see `croncord.state.inheritance`."""
+    """The data that the steps of a workflow run pass on; see `croncord.state.inheritance`."""
 
     values: dict[str, str] = msgspec.field(default_factory=dict)
     """The parameters that the workflow run was given, also those that only a later step declares."""
@@ -176,7 +177,6 @@ class Inherited(Value, frozen=True, kw_only=True):
 
     @property
     def is_backfill(self) -> bool:
-        """Whether a backfill started the workflow run."""
         return bool(self.backfill)
 
 
@@ -189,7 +189,7 @@ NOTHING_INHERITED: Final = Inherited()
 
 
 class Run(Value, frozen=True, kw_only=True):
-    """One row of the launch ledger."""
+    """A run record."""
 
     id: str
     job_id: str
@@ -198,14 +198,15 @@ class Run(Value, frozen=True, kw_only=True):
     script_sha256: str
     nominal_time: datetime
     due_at: datetime
-    """When it may start: the nominal time plus jitter, or after a retry's delay."""
+    """Earliest start: the scheduled time plus jitter, or the end of the retry delay."""
     trigger: KnownTrigger
     state: RunState
     reason: MaybeReason = None
     by: str = ""
-    """Who asked, for manual runs."""
+    """The requester of a manual run."""
     is_later: Annotated[bool, since(2)] = False
-    """Asked for a later time, which has not come: it is in nobody's way, and follows its job until then."""
+    """A delayed run that is not due yet. Until then, it blocks no run and follows edits to its
+    job."""
     is_deferred: Annotated[bool, since(4)] = False
     """Scheduled while another run was active; see `croncord.domain.runs.deferral`."""
     environment: dict[str, str] = msgspec.field(default_factory=dict)
@@ -215,24 +216,24 @@ class Run(Value, frozen=True, kw_only=True):
     given: Annotated[GivenFiles | None, since(2)] = None
     approval: Annotated[Approval | None, since(2)] = None
     target: str = ""
-    """The one node this row is for; empty when any matching node will do."""
+    """The node that it must run on; empty for any matching node."""
     upstream: str = ""
-    """The run of another job after whose end this one runs."""
+    """The upstream run that triggered this one."""
     joined: Annotated[tuple[str, ...], since(2)] = ()
-    """The runs of all jobs that it waited for, if it waited for several: `after_mode` all."""
+    """With `after_mode` all, the upstream runs that it waited for."""
     flow: Annotated[str, since(2)] = ""
-    """The run that began the flow it belongs to; empty for that one, and for runs of level 1."""
+    """The first run of its workflow run; empty for that run itself, and at feature level 1."""
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
     rerun_of: Annotated[str, since(4)] = ""
     """The run that this one repeats and supersedes."""
     respects_pauses: Annotated[bool, since(4)] = False
     """Whether the webhook that started it has that option."""
     fire_dependents: bool = True
-    """Whether jobs that run after this one do so when this run ends."""
+    """Whether its end triggers downstream jobs."""
     backfill: str = ""
-    """Which backfill it belongs to."""
+    """ID of its backfill."""
     max_parallel: int = 0
-    """How many runs of its backfill may be in hand at once."""
+    """Maximum number of concurrent runs of its backfill."""
     locks: tuple[str, ...] = ()
     """Held from the assignment to the end."""
     shard_index: int = 0
@@ -241,11 +242,11 @@ class Run(Value, frozen=True, kw_only=True):
     attempt: int = 1
     attempts: tuple[Attempt, ...] = ()
     replicas: tuple[str, ...] = ()
-    """Nodes that keep the output, the executing one first."""
+    """Nodes that store the logs, starting with the executing node."""
     fence: int = 0
     decided_at: datetime
     decided_by: str = ""
-    """`node:n1` for the leader that decided it, or who asked."""
+    """The leader that created it, such as `node:n1`, or the requester."""
     decided_term: int = 0
     assigned_at: datetime | None = None
     assigned_by: str = ""
@@ -256,7 +257,7 @@ class Run(Value, frozen=True, kw_only=True):
     started_at: datetime | None = None
     finished_at: datetime | None = None
     ended_by: str = ""
-    """`node:n2` for the node that reported the end, or who declared it."""
+    """The node that reported the end, such as `node:n2`, or the actor that declared it."""
     ended_term: int = 0
     exit_code: int | None = None
     signal: int | None = None
@@ -271,11 +272,11 @@ class Run(Value, frozen=True, kw_only=True):
     detail: str = ""
     """A sentence about the outcome, for instance why the script could not be started."""
     unusual: Annotated[str, since(2)] = ""
-    """How it is far from the job's last runs; see `croncord.domain.notifications.anomalies`."""
+    """Description of how it deviates from the job's recent runs; see `Finding`."""
 
     @property
     def flow_id(self) -> str:
-        """Names what one trigger set off: it is the id of the run that began it."""
+        """ID of its workflow run, which is the ID of the first run in it."""
         return self.flow or self.id
 
     @property
@@ -290,22 +291,22 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def never_started(self) -> bool:
-        """Whether it stands for a tick that launched nothing."""
+        """Whether it was skipped or missed."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
 
     @property
     def is_open(self) -> bool:
-        """Whether something can still happen to it."""
+        """Whether it is queued or running."""
         return self.state in OPEN_STATES
 
     @property
     def lacks_log(self) -> bool:
-        """Whether it was lost and nothing is agreed about its output yet."""
+        """Whether it was lost and its log has not been recovered yet."""
         return self.state is RunState.LOST and bool(self.claimed_at) and not self.log.sha256
 
     @property
     def is_active(self) -> bool:
-        """Whether a node has it in hand: running, or assigned and about to start."""
+        """Whether it is running, or assigned to a node and about to start."""
         return self.is_open and self.node is not None
 
     @property
@@ -321,7 +322,6 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def awaits_approval(self) -> bool:
-        """Whether it waits for somebody's word."""
         asked = self.approval is not None and not self.approval.by
         return asked and self.state is RunState.PENDING
 
@@ -337,25 +337,25 @@ class StepEnd(Value, frozen=True, kw_only=True):
 
 
 class FlowEnd(Value, frozen=True, kw_only=True):
-    """How a job that others wait for ended in a flow."""
+    """The result of an upstream job in a workflow run, stored for joins."""
 
     run: str
-    """Its last run that ended."""
+    """Its last finished run."""
     failed: dict[str, str] = msgspec.field(default_factory=dict)
-    """Targets whose last run did not succeed, with that run; an empty one for any node."""
+    """The last run of each target on which it did not succeed; an empty key means any node."""
     steps: Annotated[tuple[StepEnd, ...], since(4)] = ()
     """The newest run of each slot. Replaces `failed`."""
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
-    """What those runs pass on."""
+    """The data that those runs pass on."""
 
 
 class Flow(Value, frozen=True, kw_only=True):
-    """What is remembered of a flow for jobs that wait for all of several."""
+    """The state of a workflow run for joins: jobs that wait for all of their upstream jobs."""
 
     ends: dict[str, FlowEnd] = msgspec.field(default_factory=dict)
     """By job id."""
     decided: tuple[str, ...] = ()
-    """Ids of those jobs that were started or skipped in it: that happens once."""
+    """IDs of the joins that were started or skipped, which happens only once."""
     waiting: Annotated[tuple[str, ...], since(4)] = ()
     """Ids of the joins that wait only because a step further upstream is active."""
 
@@ -364,17 +364,17 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def milliseconds(instant: datetime) -> int:
-    """Whole milliseconds since 1970 UTC, exact."""
+    """Return the exact number of whole milliseconds since the Unix epoch."""
     return (instant - _EPOCH) // timedelta(milliseconds=1)
 
 
 def run_id(job_id: str, nominal_time: datetime, key: str = "tick", target: str = "") -> str:
-    """Identity of a launch: the same tick has the same id, whoever decides it.
+    """Return a deterministic run ID, so that every leader computes the same one.
 
-    `key` tells apart what shares a nominal time: "tick" for scheduled and caught-up ticks, the
-    idempotency key for manual runs. The first 6 of 15 bytes are the nominal time in milliseconds,
-    so ids sort by time. Encoded as base32hex (RFC 4648), lower case, 24 characters.
-    Instants before 1970 sort as if they were that.
+    `key` distinguishes runs with the same scheduled time: "tick" for scheduled and catch-up runs,
+    the idempotency key for manual runs. The first 6 of 15 bytes are the scheduled time in
+    milliseconds (0 before 1970), so IDs sort by time. The encoding is lowercase base32hex (RFC
+    4648), 24 characters.
     """
     parts = "\x00".join((job_id, str(milliseconds(nominal_time)), key, target))
     digest = hashlib.blake2b(parts.encode(), digest_size=9).digest()

@@ -1,4 +1,4 @@
-"""How late a run that was given to a node may still start. Pure."""
+"""The time window in which an assigned run may still start."""
 
 from datetime import datetime, timedelta
 from typing import Final
@@ -7,13 +7,14 @@ from croncord.domain.model import Misfire
 from croncord.domain.runs.record import Run
 
 LATE_AFTER_SECONDS: Final = 30.0
-"""Less than that is only a late start, however small a job's window is."""
+"""Minimum window, even if the job's misfire window is shorter."""
 
 
 def has_passed(run: Run, misfire: Misfire, now: datetime) -> bool:
-    """Whether the run's window is over, counted from when it was due or got its node.
+    """Return whether the run's start window has expired; `now` is the leader's time.
 
-    The later of the two: a run may have waited for its turn on purpose. `now` is the leader's time.
+    The window starts at the due time or the assignment, whichever is later, because a run may have
+    been queued on purpose.
     """
     since = max(run.due_at, run.assigned_at or run.due_at)
     return now - since > timedelta(seconds=max(misfire.window_seconds, LATE_AFTER_SECONDS))

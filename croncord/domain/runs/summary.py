@@ -9,7 +9,7 @@ from croncord.domain.runs.record import Run, milliseconds
 
 
 class RunSummary(TypedDict):
-    """Read only: many pages show the same one."""
+    """Treat as read-only: many pages share one instance."""
 
     id: str
     state: str
@@ -22,7 +22,6 @@ class RunSummary(TypedDict):
 
 
 def summary_of(run: Run) -> RunSummary:
-    """Return the run in short."""
     return {
         "id": run.id,
         "state": str(run.state),
@@ -36,7 +35,6 @@ def summary_of(run: Run) -> RunSummary:
 
 
 def ms_between(earlier: datetime | None, later: datetime | None) -> int | None:
-    """Return the milliseconds from one instant to the other, None unless both are known."""
     if earlier is None or later is None:
         return None
     return milliseconds(later) - milliseconds(earlier)

@@ -1,4 +1,4 @@
-"""`/api/v1/runs/{run}/files`: what a run left, and each file as a download."""
+"""`/api/v1/runs/{run}/files`: listing and download of a run's artifacts."""
 
 from urllib.parse import quote
 
@@ -15,7 +15,7 @@ FILES = "/api/v1/runs/{run}/files"
 
 
 class FilesQuery(ReadQuery, frozen=True, kw_only=True):
-    """Whose files."""
+    """Selects the attempt."""
 
     attempt: Count | None = None
 
@@ -28,18 +28,17 @@ class FileList(msgspec.Struct, frozen=True, kw_only=True):
 
     items: tuple[KeptFile, ...]
     left_out: tuple[LeftOutFile, ...]
-    """The first of those that were not kept; the run says how many they are."""
+    """The run record has the total number of files that were not stored."""
 
 
 async def list_files(call: Call[FilesQuery]) -> web.Response:
-    """GET /runs/{run}/files."""
     stored, _ = await _find(call)
     listing = await stored.listing()
     return json_answer(FileList(items=listing.files, left_out=listing.left_out))
 
 
 async def download(call: Call[FilesQuery]) -> web.StreamResponse:
-    """GET and HEAD /runs/{run}/files/{path}: always to be saved, never a page of this site."""
+    """Send a file as an attachment, so that a browser never renders it as a page of this site."""
     stored, run = await _find(call)
     file, at = (await stored.listing()).find(call.part("path"))
     saved_as = quote(file.name.rpartition("/")[2], safe="")

@@ -1,4 +1,4 @@
-"""`croncord run artifacts`: what a run left in `$CRONCORD_FILES`, as a list or as files."""
+"""`croncord run artifacts`: list or download the artifacts of a run."""
 
 import argparse
 import contextlib
@@ -21,7 +21,6 @@ _QUIET_SECONDS: Final = 60
 
 
 def add_verb_files(verbs: Verbs[Any]) -> None:
-    """Add `artifacts`."""
     files = add_verb(
         verbs,
         "artifacts",
@@ -44,7 +43,6 @@ def add_verb_files(verbs: Verbs[Any]) -> None:
 
 
 async def show_files(client: Client, args: argparse.Namespace) -> None:
-    """Print the list, or download what is in it."""
     found = await client.get(path_of("runs", args.run, "files"), {"attempt": args.attempt})
     wanted = [file for file in found["items"] if not args.names or file["name"] in args.names]
     missing = set(args.names) - {file["name"] for file in wanted}
@@ -73,7 +71,7 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
 
 
 async def _download(client: Client, args: argparse.Namespace, file: dict[str, Any]) -> None:
-    """Write a file; it gets its name, and takes the place of another, once it is whole."""
+    """Download to a temporary file, verify its digest, then replace the destination."""
     place = place_below(args.to, file["name"])
     draft = place.with_name(f".croncord-{os.getpid()}")
     digest = hashlib.sha256()

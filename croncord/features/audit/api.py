@@ -1,4 +1,4 @@
-"""`/api/v1/audit`: who changed what, as pages of JSON, or all of it as NDJSON or CSV."""
+"""`/api/v1/audit`: the audit log as JSON pages, or as a full NDJSON or CSV export."""
 
 import csv
 import io
@@ -28,7 +28,7 @@ _BEFORE_FORMULA = re.compile(r'(^|;)(?=[ "]*[-=+@])')
 
 
 class AuditQuery(Value, frozen=True, kw_only=True):
-    """Which entries."""
+    """Filters, pagination and format for the audit log."""
 
     since: datetime | None = None
     """Inclusive."""
@@ -43,7 +43,7 @@ class AuditQuery(Value, frozen=True, kw_only=True):
     limit: int = 100
     cursor: str = ""
     format: Literal["", "json", "ndjson", "csv"] = ""
-    """`ndjson` and `csv` give all entries at once; so does an `Accept` header with their type."""
+    """`ndjson` and `csv` export all entries, as does an `Accept` header with their type."""
 
 
 class VerifyQuery(Value, frozen=True, kw_only=True):
@@ -71,12 +71,11 @@ class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
     at: Time
     by: str
     address: str
-    """Where the request came from; told to admins only."""
+    """The client's IP address. Shown only to admins."""
     action: str
     subject: str
     detail: str
     outcome: str
-    """`done`, or why it was refused."""
     job_id: str
     chain: ChainView | None
 
@@ -92,7 +91,6 @@ class AuditPage(View, frozen=True, kw_only=True):
 
 
 async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
-    """GET /audit."""
     query = call.query
     where = AuditFilter(
         since=query.since,
@@ -122,7 +120,6 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
 
 
 async def verify(call: Call[VerifyQuery]) -> web.Response:
-    """GET /audit/verify."""
     anchors = [parse_anchor(text) for text in call.query.anchor]
     return json_answer(await call.services.audit_verifier.verify(call.caller, anchors))
 
@@ -152,7 +149,7 @@ def _row(cells: tuple[str, ...] | list[str]) -> bytes:
 
 
 def _cell(text: str) -> str:
-    """Keep a spreadsheet from taking the text for a formula, and a terminal from obeying it."""
+    """Escape text against spreadsheet formula injection and terminal control sequences."""
     return _BEFORE_FORMULA.sub(r"\1'", printable(text))
 
 

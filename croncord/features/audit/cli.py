@@ -1,4 +1,4 @@
-"""`croncord audit`: who changed what."""
+"""`croncord audit`: show or export the audit log."""
 
 import argparse
 from typing import Any
@@ -19,7 +19,7 @@ _FILTERS = ("by", "subject", "action")
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `audit`, which lists entries unless it has a verb."""
+    """Add `audit`, which lists entries if no subcommand is given."""
     audit = add_verb(
         nouns,
         "audit",
@@ -65,7 +65,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def show_audit(client: Client, args: argparse.Namespace) -> None:
-    """Print entries."""
     query = {name: getattr(args, name) for name in _FILTERS} | await since_and_until(client, args)
     if args.export:
         opened = client.stream(

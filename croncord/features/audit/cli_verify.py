@@ -26,7 +26,6 @@ _LIST_OPTIONS = ("since", "until", "by", "subject", "action", "export")
 
 
 def add_verify(verbs: Verbs[Any]) -> None:
-    """Add `verify`."""
     parser = add_verb(
         verbs,
         "verify",
@@ -130,7 +129,7 @@ def _verify_file(path: Path, anchors: Sequence[Anchor]) -> ChainReport:
 
 
 def _read(lines: Iterable[bytes]) -> tuple[Iterable[AuditEntry], list[int]]:
-    """Return the distinct entries, because each member may print the same, and the other lines."""
+    """Return the entries, deduplicated across members, and the numbers of unparsable lines."""
     entries: dict[AuditEntry, None] = {}
     unreadable = []
     for number, line in enumerate(lines, 1):

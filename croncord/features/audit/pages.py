@@ -1,4 +1,4 @@
-"""Who changed what: the audit trail as a list, newest first."""
+"""The audit log page."""
 
 from typing import Any
 
@@ -32,17 +32,15 @@ NOUNS = (
 
 
 class AuditPage:
-    """`GET /audit`."""
+    """Handler for `GET /audit`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of this page."""
         return [web.get("/audit", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show a hundred entries."""
         caller = auth.caller(request)
         filters = {name: request.query.get(name, "").strip() for name in (*_TEXTS, *_TIMES)}
         answer: dict[str, Any] = {"items": [], "next_cursor": None}

@@ -1,7 +1,8 @@
-"""Who changed what: the audit trail, as far as it concerns who asks.
+"""Audit log queries, filtered by the caller's permissions.
 
-Admins see everything. Others see what was done to jobs and runs in their reach, without addresses; who
-is limited to some jobs also without the reasons of refusals, which may name others.
+Admins see everything. Other callers see the entries for jobs and runs that they can access, without
+IP addresses. Callers limited to some jobs also do not see rejection reasons, which may name other
+jobs.
 """
 
 from collections.abc import AsyncGenerator
@@ -18,11 +19,11 @@ from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
 _PAGES_MAX = 100
-"""A page that finds little asks the disk so often, then leads on."""
+"""Maximum disk reads per request. After that, a short page is returned with a cursor."""
 
 
 class AuditService:
-    """Reads the audit trail."""
+    """Reads the audit log."""
 
     def __init__(self, state_client: StateClient, trail: AuditTrail | None) -> None:
         self._state_client = state_client

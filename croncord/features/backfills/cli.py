@@ -1,4 +1,4 @@
-"""`croncord job backfill`: run a job for ticks that lie in the past."""
+"""`croncord job backfill`: run a job for past scheduled times."""
 
 import argparse
 import uuid
@@ -16,7 +16,6 @@ from croncord.schedule import instant_in
 
 
 def add_verb_backfill(verbs: Verbs[Any]) -> None:
-    """Add `backfill`."""
     verb = add_verb(
         verbs,
         "backfill",
@@ -58,7 +57,7 @@ def add_verb_backfill(verbs: Verbs[Any]) -> None:
 
 
 async def backfill(client: Client, args: argparse.Namespace) -> None:
-    """Start, cancel or list."""
+    """Start, cancel or list backfills."""
     path = path_of("jobs", args.job, "backfill")
     if args.cancel:
         query = {"kill": "true" if args.kill else None}

@@ -1,4 +1,4 @@
-"""Backfills: running a job for ticks that lie in the past."""
+"""Backfills: runs of a job for past scheduled times."""
 
 import hashlib
 import secrets
@@ -30,13 +30,13 @@ class BackfillView(View, frozen=True, kw_only=True):
     waiting: int
     running: int
     since: Time | None
-    """Nominal time of the first run that has not ended."""
+    """Scheduled time of the first unfinished run."""
     until: Time | None
-    """Nominal time of the last one."""
+    """Scheduled time of the last unfinished run."""
 
 
 class BackfillService:
-    """What people do with backfills."""
+    """Starts, lists and cancels backfills."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -52,10 +52,11 @@ class BackfillService:
         fire_dependents: bool = False,
         idempotency_key: str = "",
     ) -> Json:
-        """Make a run for each tick of [`since`, `until`) that the schedule has, as it is now.
+        """Create a run for each time of the current schedule in [`since`, `until`).
 
-        They run oldest first, `max_parallel` at once, beside what the schedule launches: overlap,
-        misfire and calendars do not apply to them. Raises Invalid when there are none or too many.
+        They run oldest first, `max_parallel` at a time, alongside scheduled runs. The concurrency
+        policy, misfire policy and calendars do not apply. Raises Invalid if the range has no times
+        or too many.
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         since, until = utc_milliseconds(since), utc_milliseconds(until)
@@ -105,7 +106,7 @@ class BackfillService:
         return self._find(job.id, token) or _view(job.name, token, 0, 0)
 
     async def list(self, caller: Caller, ref: str, *, stale: bool = False) -> Rows:
-        """Return the backfills of a job that are not over."""
+        """Return a job's unfinished backfills."""
         agreed = await self._state_client.read(stale=stale)
         job = find_job(agreed, caller, ref)
         names = {run.backfill for run in agreed.runs_of_job(job.id)}
@@ -116,7 +117,10 @@ class BackfillService:
     async def cancel(
         self, caller: Caller, ref: str, backfill_id: str, *, kill: bool = False
     ) -> Json:
-        """End what waits of a backfill, with `kill` also what runs. Raises NotFound when it is over."""
+        """Cancel a backfill's queued runs, and with `kill` its running ones.
+
+        Raises NotFound if it has finished.
+        """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         if self._find(job.id, backfill_id) is None:
             raise NotFound(

@@ -1,4 +1,4 @@
-"""`croncord cluster backup`: the agreed state as a file, by choice with history and output."""
+"""`croncord cluster backup`: save the replicated state, optionally with history and logs."""
 
 import argparse
 import contextlib
@@ -19,11 +19,10 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
 
 _QUIET_SECONDS: Final = 300
-"""A node that looks for output on others may say nothing for a while."""
+"""The stream can stall while the node fetches logs from other nodes."""
 
 
 def add_backup(verbs: Verbs[Any]) -> None:
-    """Add the verb `backup`."""
     verb = add_verb(
         verbs,
         "backup",
@@ -45,7 +44,7 @@ def add_backup(verbs: Verbs[Any]) -> None:
 
 
 async def take_backup(client: Client, args: argparse.Namespace) -> None:
-    """Write the file as it comes, check it, and only then give it its name."""
+    """Stream the backup to a temporary file, verify it, then rename it."""
     path: Path = args.file
     reader = BackupReader("the backup received from the node")
     size = 0
@@ -76,19 +75,19 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
 
 
 def done_of(reader: BackupReader) -> float | None:
-    """Return how much of a backup was read, as far as its header can tell."""
+    """Return the fraction of the backup read so far; None if the header has no estimate."""
     header = reader.header
     if header is None or not header.rows_expected:
         return None
     passes = 1 + header.output
     seen = reader.items.get("rows", 0)
-    # Rows come after all output, whose frames count the rows that were looked through.
+    # Run records follow all logs. Log frames count the records that were scanned for them.
     looked = header.rows_expected if seen else reader.items.get("output", 0)
     return (looked * header.output + seen) / (passes * header.rows_expected)
 
 
 def described(header: Header, reader: BackupReader) -> dict[str, Any]:
-    """Return what is in a backup, for programs."""
+    """Return the JSON summary of a backup."""
     return {
         "format": header.format,
         "version": header.version,
@@ -113,7 +112,6 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
 
 
 def say_backup(header: Header, reader: BackupReader) -> None:
-    """Print what is in a backup."""
     rows = words.plural(reader.items.get("rows", 0), "run record")
     access = ", ".join(
         [
@@ -142,7 +140,7 @@ def say_backup(header: Header, reader: BackupReader) -> None:
 
 @contextlib.contextmanager
 def _aside(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
-    """Write a file beside its place and put it there when all went well, durably."""
+    """Write to a temporary file, then sync it and rename it to `path` on success."""
     if path.exists() and not replace:
         raise Conflict(
             f"{path} already exists", hint="Choose another name, or use --force to overwrite it."

@@ -1,12 +1,11 @@
-"""A backup of the cluster as a stream: the agreed state at one index, by choice history and output.
+"""Streaming backup: the replicated state at one index, optionally with run history and logs.
 
-The tables are copied in one step of the loop, after everything that was agreed before; what follows
-is encoded from that copy while the cluster goes on. Rows and output are read afterwards: a run that
-ends meanwhile may be in them with its end. A restore takes the row's word then, so nothing in the
-file contradicts itself.
+The tables are copied in one event loop step after a read barrier, and the copy is encoded while the
+cluster keeps running. Run records and logs are read later, so they can show a run as finished that
+is active in the state. A restore then uses the run record.
 
-Left out of the state: what signs people in without a password (session key, sign-in links) and lets
-machines in (join tokens); and which requests were made, by their ids. A restored cluster makes its own.
+The backup omits the session key, sign-in links, join tokens and request IDs. A restored cluster
+creates its own.
 """
 
 import asyncio
@@ -42,9 +41,9 @@ class BackupOrder(Value, frozen=True, kw_only=True):
     """
 
     ledger: bool = False
-    """The rows of all runs that ended, and the audit trail."""
+    """Include the run history and the audit log."""
     output: bool = False
-    """What the runs printed; the rows too, without which nobody would find it."""
+    """Include logs and artifacts. Implies `ledger`, which is needed to find them."""
 
     @property
     def contents(self) -> str:
@@ -55,7 +54,7 @@ class BackupOrder(Value, frozen=True, kw_only=True):
 
 
 class BackupService:
-    """Takes backups, for admins."""
+    """Creates backups. Admins only."""
 
     def __init__(
         self,
@@ -77,7 +76,7 @@ class BackupService:
         self._peers = peers
 
     async def begin(self, caller: Caller, order: BackupOrder) -> AsyncIterator[bytes]:
-        """Copy the state and return the pieces of the file. Raises Forbidden, NoLeader."""
+        """Copy the state and return the chunks of the file. Raises Forbidden, NoLeader."""
         caller.require("admin")
         await self._state_client.replica.barrier()
         state = self._state_client.state
@@ -133,7 +132,7 @@ class BackupService:
         yield writer.end()
 
     async def _pages(self) -> AsyncIterator[list[Run]]:
-        """Yield the rows in pages, newest first."""
+        """Yield the run records in pages, newest first."""
         before = ""
         while rows := self._ledger.page(RunFilter(), limit=ROWS_AT_ONCE, before=before):
             yield rows
@@ -146,7 +145,7 @@ class BackupService:
                 yield row
 
     async def _entries(self, head: ChainHead | None) -> AsyncIterator[list[AuditEntry]]:
-        """Yield the entries up to the head of the state: a restore continues the chain from there."""
+        """Yield audit entries up to the state's head, from which a restore continues the chain."""
         before, last = "", head.sequence if head else 0
         while self._audit is not None:
             entries, before = self._audit.page(
@@ -160,7 +159,7 @@ class BackupService:
             await asyncio.sleep(0)
 
     async def _outputs_of(self, run: Run) -> AsyncIterator[OutputPiece]:
-        """Yield the outputs of all attempts of a run, each in pieces, then the files they left."""
+        """Yield the logs of all attempts of a run in chunks, then its artifacts and input files."""
         with_files = {each.number for each in run.attempts if each.files.stored.sha256}
         if run.files.stored.sha256:
             with_files.add(run.attempt)
@@ -189,10 +188,10 @@ class BackupService:
     async def _output(
         self, begin: OutputPiece, replicas: tuple[str, ...]
     ) -> AsyncIterator[OutputPiece]:
-        """Yield one output, its last piece marked as such.
+        """Yield one log or file archive in chunks, marking the last chunk.
 
-        A source that breaks off is followed by the next one from the beginning: who reads the pieces
-        has some bytes twice then. When no source has it to its end, the last piece is missing.
+        If a source fails, the next one starts from the beginning, so the reader gets some bytes
+        twice. If all sources fail, the last chunk is missing.
         """
         key = LogKey(begin.run_id, begin.attempt)
         async for source in self._sources(key, replicas):
@@ -212,7 +211,7 @@ class BackupService:
     async def _sources(
         self, key: LogKey, replicas: tuple[str, ...]
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield where the output can be read: whole copies first, this node's before others'."""
+        """Yield the sources of a log: complete copies first, local before remote."""
         own = self._logs.status(key)
         if own is not None and own.complete:
             yield self._logs.frames(key)
@@ -238,7 +237,7 @@ class BackupService:
 
 
 async def _larger(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Join small pieces, so that a frame is worth its head."""
+    """Merge small chunks to reduce frame header overhead."""
     waiting = bytearray()
     async for data in source:
         waiting += data
@@ -250,7 +249,7 @@ async def _larger(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 def _frame_bodies(parts: Iterator[bytes]) -> Iterator[bytes]:
-    """Join and split the parts into equal pieces: one job's versions can exceed a frame's size limit."""
+    """Rechunk the parts to equal size: one job's versions can exceed the frame size limit."""
     waiting = bytearray()
     for part in parts:
         waiting += part

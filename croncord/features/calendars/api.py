@@ -1,4 +1,4 @@
-"""`/api/v1/calendars`."""
+"""Calendar endpoints: `/api/v1/calendars`."""
 
 from typing import Annotated, Literal
 
@@ -25,33 +25,28 @@ class ImportBody(Value, frozen=True, kw_only=True):
 
     text: Annotated[str, msgspec.Meta(max_length=BYTES_MAX)] = ""
     url: Annotated[str, msgspec.Meta(max_length=4096)] = ""
-    """An https address: it is read now, and again each hour. Needs the role admin."""
     kind: Literal["blackout", "allowed"] = "blackout"
     timezone: str = "UTC"
-    """Where times without a zone are, and days begin."""
+    """Time zone for all-day events and for times without a zone."""
 
 
 async def list_calendars(call: Call[ReadQuery]) -> web.Response:
-    """GET /calendars."""
     stale = bool(call.query.stale)
     return json_answer({"items": await call.services.calendars.list(call.caller, stale=stale)})
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
-    """GET /calendars/{calendar}."""
     name, stale = call.part("calendar"), bool(call.query.stale)
     return json_answer(await call.services.calendars.get(call.caller, name, stale=stale))
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
-    """PUT /calendars/{calendar}."""
     name, fields = call.part("calendar"), await call.fields()
     return json_answer(await call.services.calendars.put(call.caller, name, fields))
 
 
 async def import_file(call: Call[NoQuery]) -> web.Response:
-    """POST /calendars/{calendar}/import."""
-    body = await call.body(ImportBody, at_most=2 * BYTES_MAX)  # JSON writes line ends as two
+    body = await call.body(ImportBody, at_most=2 * BYTES_MAX)  # JSON escapes double line breaks
     calendars, name = call.services.calendars, call.part("calendar")
     if body.url and body.text:
         raise Invalid([FieldError("url", "cannot be combined with `text`")])
@@ -65,7 +60,6 @@ async def import_file(call: Call[NoQuery]) -> web.Response:
 
 
 async def delete(call: Call[NoQuery]) -> web.Response:
-    """DELETE /calendars/{calendar}."""
     await call.services.calendars.delete(call.caller, call.part("calendar"))
     return no_content()
 

@@ -1,4 +1,4 @@
-"""`croncord calendar`: named sets of times that jobs keep to."""
+"""`croncord calendar`: manage calendars that allow or block scheduled runs."""
 
 import argparse
 from typing import Any
@@ -18,7 +18,6 @@ _PARTS = ("dates", "weekdays", "times")
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `calendar` and its verbs."""
     verbs = add_noun(
         nouns,
         "calendar",
@@ -123,7 +122,6 @@ def _add_kind(verb: argparse.ArgumentParser) -> None:
 
 
 async def list_calendars(client: Client, args: argparse.Namespace) -> None:
-    """Print all calendars."""
     calendars = (await client.get(path_of("calendars")))["items"]
     if args.json:
         say_json(calendars)
@@ -148,7 +146,6 @@ def _summary(calendar: dict[str, Any]) -> str:
 
 
 async def show_calendar(client: Client, args: argparse.Namespace) -> None:
-    """Print one calendar."""
     _say(await client.get(path_of("calendars", args.calendar)), as_json=args.json)
 
 
@@ -167,14 +164,12 @@ def _say(calendar: dict[str, Any], *, as_json: bool) -> None:
 
 
 async def set_calendar(client: Client, args: argparse.Namespace) -> None:
-    """Create or replace a calendar from the options."""
     fields = {name: getattr(args, name) for name in ("kind", "description", *_PARTS)}
     fields["timezone"] = args.tz
     _say(await client.put(path_of("calendars", args.calendar), fields), as_json=args.json)
 
 
 async def import_file(client: Client, args: argparse.Namespace) -> None:
-    """Create or replace a calendar from a file."""
     name = str(args.file)
     text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX), name)
     body = {"text": text, "kind": args.kind, "timezone": args.tz}
@@ -188,7 +183,7 @@ async def import_file(client: Client, args: argparse.Namespace) -> None:
 
 
 async def follow_address(client: Client, args: argparse.Namespace) -> None:
-    """Create or replace a calendar from an address."""
+    """Create or replace a calendar that is synced from a URL."""
     url = read_value(args.file, "URL: ").strip()
     if not url:
         raise Invalid([FieldError("address", "is empty")])
@@ -198,6 +193,5 @@ async def follow_address(client: Client, args: argparse.Namespace) -> None:
 
 
 async def delete_calendar(client: Client, args: argparse.Namespace) -> None:
-    """Delete a calendar."""
     await client.delete(path_of("calendars", args.calendar), {})
     say(f"Deleted {words.cell(args.calendar)}.")

@@ -1,7 +1,7 @@
-"""Calendars that are read from an address: when they are set, and again each hour by the leader.
+"""Calendar feeds: fetched from a URL when it is set, then hourly by the leader.
 
-What was read last counts until the address answers with a calendar again. Who leads is agreed on, and when
-a calendar is read next too, so a new leader goes on where the one before stopped.
+The last result stays in effect until a fetch succeeds again. The next refresh time is replicated,
+so a new leader continues the schedule.
 """
 
 import logging
@@ -34,7 +34,7 @@ _ERROR_PAGE: Final = re.compile(
 
 
 class CalendarFeeds:
-    """Reads calendars from their addresses."""
+    """Fetches and refreshes calendar feeds."""
 
     def __init__(
         self, state_client: StateClient, name: str, vault: Vault | None, reader: CalendarReader
@@ -47,7 +47,7 @@ class CalendarFeeds:
     async def begin(
         self, calendar: str, url: str, timezone: str
     ) -> tuple[tuple[Period, ...], CalendarSource]:
-        """Read an address for the first time. Raises Invalid, NotReady."""
+        """Fetch a feed for the first time. Raises Invalid, NotReady."""
         url = f"https{url[6:]}" if url.lower().startswith("webcal:") else url
         if wrong := wrong_url(url) or ("" if is_private_way(url) else "must start with https://"):
             raise Invalid([FieldError("url", wrong)])
@@ -67,12 +67,12 @@ class CalendarFeeds:
         )
 
     async def run(self) -> None:
-        """Read again for ever what is due, while this node leads; cancel to stop."""
+        """Refresh the due feeds while this node is the leader, until cancelled."""
         while True:
             try:
                 await self._look()
             except CronCordError as error:
-                # No majority, or the calendar was changed meanwhile: the next look finds what is due.
+                # No quorum, or the calendar has changed. The next check finds what is still due.
                 log.warning(
                     "could not save a refreshed calendar: %s", error, extra={"action": "calendar"}
                 )
@@ -121,7 +121,7 @@ class CalendarFeeds:
         )
 
     async def _read(self, url: str, timezone: str) -> tuple[Period, ...]:
-        """Return the periods that an address names now. Raises CallError."""
+        """Fetch a feed and return its periods. Raises CallError."""
         status, (location, data) = await call(
             "GET", url, _read_response, seconds=ANSWER_SECONDS, decompress=True
         )
@@ -142,7 +142,7 @@ class CalendarFeeds:
 
 
 def _is_due(source: CalendarSource, now: datetime) -> bool:
-    """Whether it is time; a clock that was ahead and has been set back does not put it off."""
+    """Whether a refresh is due. A backward clock jump does not postpone it."""
     return not timedelta(0) < source.next_at - now <= READ_AGAIN
 
 

@@ -1,10 +1,11 @@
-"""Periods of an iCalendar file (RFC 5545): when its events are, with their series worked out.
+"""Parsing of iCalendar files (RFC 5545) into periods, with recurrences expanded.
 
-Of an event only its times count, and whether it is cancelled. `icalendar` reads lines, values and time
-zones: names of places and of Windows, and the rules that a file brings along. `dateutil` works out the
-series, from shortly before the window on, by the clock on the wall: they keep their hour when clocks change.
+Only an event's times and its cancellation status matter. `icalendar` parses lines, values and time
+zones (IANA names, Windows names and definitions in the file). `dateutil` expands recurrences from
+shortly before the window, in wall time, so they keep their hour across DST changes.
 
-A hostile series takes for ever. `croncord.features.calendars.ical_reader` has this run in a process that ends.
+A malicious rule may never finish, so `croncord.features.calendars.ical_reader` runs this in a
+subprocess with a timeout.
 """
 
 import warnings
@@ -50,7 +51,7 @@ _COUNTING = frozenset(
 _TOO_MANY = f"with this event, the calendar exceeds the limit of {PERIODS_MAX:,} periods (event occurrences) in five years"
 _ENDLESS = "the recurrence rule of this event takes too long to evaluate: the event either repeats far too often or never occurs"
 _UNREADABLE = (ValueError, TypeError, KeyError, AttributeError, IndexError, OverflowError)
-"""What the libraries raise for what they cannot read, or work out."""
+"""Exceptions that the libraries raise for input that they cannot parse or evaluate."""
 _Value = date | timedelta | tuple[datetime, datetime | timedelta]
 _T = TypeVar("_T")
 
@@ -59,13 +60,13 @@ class _Property(NamedTuple):
     line: int
     value: str
     zone: str = ""
-    """What `TZID` names."""
+    """The `TZID` parameter."""
     range: str = ""
-    """`THISANDFUTURE` when it speaks of all later events of its series too."""
+    """`THISANDFUTURE` if it also applies to all later occurrences."""
 
 
 class _Component(NamedTuple):
-    """What stands between BEGIN and END."""
+    """The contents between BEGIN and END."""
 
     kind: str
     line: int
@@ -84,43 +85,43 @@ class _Component(NamedTuple):
 
 
 class _Change(NamedTuple):
-    """What becomes of all later events of a series."""
+    """An override of all later occurrences of a recurring event."""
 
     since: datetime
     shift: timedelta
     length: timedelta
-    """Nothing for events that are cancelled."""
+    """Zero for canceled occurrences."""
 
 
 class _Begin(NamedTuple):
-    """When an event begins, by the clock on the wall of its zone. A whole day begins at midnight."""
+    """An event's start in the wall time of its zone. All-day events start at midnight."""
 
     start: datetime
     zone: tzinfo
     is_day: bool
 
     def wall(self, value: date) -> datetime:
-        """Return what the clock shows then; a time without a zone is one of this clock."""
+        """Convert to this zone's wall time. A naive value is already in it."""
         if not isinstance(value, datetime):
             return datetime.combine(value, time())
         return value.astimezone(self.zone).replace(tzinfo=None) if value.tzinfo else value
 
     def listed(self, value: date) -> date:
-        """Return the day, or the time of the clock, that EXDATE, RECURRENCE-ID or UNTIL names."""
+        """Return the date or wall time that an EXDATE, RECURRENCE-ID or UNTIL value refers to."""
         if isinstance(value, datetime):
             return value.date() if self.is_day else self.wall(value)
         return value
 
     def instant(self, value: datetime) -> datetime:
-        """Return the moment of a time; one without a zone is one of this clock."""
+        """Convert to UTC, interpreting a naive value in this zone."""
         return (value if value.tzinfo else value.replace(tzinfo=self.zone)).astimezone(UTC)
 
 
 def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
-    """Return the periods from a year ago to five years ahead, in order; raises Invalid naming the line.
+    """Return the sorted periods from one year ago to five years ahead.
 
-    `timezone` is where times without a zone are, and days begin. Of more than `PERIODS_MAX` the oldest
-    are left out if they are over.
+    `timezone` applies to times without a zone and to all-day events. Beyond `PERIODS_MAX`, the
+    oldest past periods are dropped. Raises Invalid with the line number.
     """
     text = plain_lines(text.removeprefix("\ufeff"))
     if not text.strip():
@@ -159,7 +160,7 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
 
 @contextmanager
 def _placing(event: _Component) -> Iterator[None]:
-    """Tell of what goes wrong meanwhile with the line on which the event begins."""
+    """Convert errors to Invalid, with the line on which the event begins."""
     try:
         yield
     except TimeoutError:
@@ -171,7 +172,7 @@ def _placing(event: _Component) -> Iterator[None]:
 
 
 def _components(text: str) -> Iterator[_Component]:
-    """Yield every component when it ends, with those of its properties that count."""
+    """Yield each component at its END line, with only the relevant properties."""
     inside: list[_Component] = []
     number = 1
     for number, line in _whole_lines(text):
@@ -194,7 +195,7 @@ def _components(text: str) -> Iterator[_Component]:
 
 
 def _whole_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield each line that is not empty, with its number; what was folded is one line again."""
+    """Yield each non-empty unfolded line with its number."""
     whole, first = "", 1
     for number, line in enumerate(text.split("\n"), 1):
         if line[:1] in {" ", "\t"}:
@@ -214,12 +215,12 @@ def _property(number: int, line: str) -> _Property:
 
 
 class _Calendar:
-    """Knows the window and the zones of a file, and works out when its events are."""
+    """Expands the events of a file within the time window, and resolves their time zones."""
 
     def __init__(self, text: str, zones: dict[str, int], here: tzinfo, now: datetime) -> None:
         self._text = text
         self._own_zones = zones
-        """The line on which the file begins to define each."""
+        """The line on which each VTIMEZONE definition starts."""
         self._zones: dict[str, tzinfo] = {}
         self._here = here
         self._after = now - BACK
@@ -228,9 +229,9 @@ class _Calendar:
     def periods(
         self, event: _Component, replaced: Iterable[date], later: Iterable[_Component]
     ) -> Iterator[Period]:
-        """Yield an event's periods in the window, but those whose beginning is among `replaced`.
+        """Yield an event's periods in the window, except those that start at a time in `replaced`.
 
-        Of a series, `later` are the events that change all those after them too.
+        `later` are the THISANDFUTURE overrides of a recurring event.
         """
         if (line := event.first("DTSTART")) is None:
             return
@@ -263,7 +264,7 @@ class _Calendar:
                 yield from self._between(begin.instant(first), begin.instant(first + change.length))
 
     def _changes(self, later: Iterable[_Component], begin: _Begin) -> Iterator[_Change]:
-        """Yield how events move the rest of their series: by as much as they move themselves."""
+        """Yield the THISANDFUTURE overrides, which shift later occurrences by their own offset."""
         for event in later:
             known = begin.listed(self.named(event, "RECURRENCE-ID")[0])
             hour = known if isinstance(known, datetime) else begin.start
@@ -275,11 +276,11 @@ class _Calendar:
                 yield _Change(since, shift, self._length(event, self._begin(line)))
 
     def named(self, event: _Component, name: str) -> list[date]:
-        """Return the dates and times of all lines of a name; raises Invalid."""
+        """Return the dates and times of all properties with that name. Raises Invalid."""
         return [it for line in event.properties.get(name, ()) for it in self.moments(line)]
 
     def moments(self, line: _Property) -> list[date]:
-        """Return the dates and times that a line names; raises Invalid."""
+        """Return the dates and times of a property. Raises Invalid."""
         if line.range not in {"", "THISANDFUTURE"}:
             message = f"an override with a range other than THISANDFUTURE (RANGE={line.range[:32]})"
             raise _wrong(line.line, f"{message} is not supported")
@@ -307,13 +308,13 @@ class _Calendar:
             if not isinstance(value, timedelta):
                 raise _wrong(lasts.line, f"{lasts.value[:64]!r} is not a duration such as PT2H")
             length = value
-        # Some programs end a day when it begins, and some events never.
+        # Some programs give an all-day event no length, and some events no real end.
         return min(max(length, _DAY if begin.is_day else timedelta(0)), _LONGEST)
 
     def _series(
         self, line: _Property, begin: _Begin, low: datetime, high: datetime
     ) -> Iterator[datetime]:
-        """Yield when the events of a rule begin, from `low` to `high`."""
+        """Yield the start times of a recurrence rule from `low` to `high`."""
         pairs = (part.partition("=") for part in line.value.upper().split(";") if part)
         fields = {name.strip(): value.strip() for name, _, value in pairs}
         if until := fields.pop("UNTIL", ""):
@@ -333,18 +334,18 @@ class _Calendar:
         found = []
         for part in line.value.upper().split(","):
             text = part.strip()
-            # A day is one in no zone, and Z says that a time is in UTC.
+            # Dates have no zone, and a time that ends in Z is in UTC.
             is_local = text[:1].isdigit() and "T" in text and not text.endswith("Z")
             zone = self._zone(line) if line.zone and is_local else None
             found.append(_told(line.line, text, partial(vDDDTypes.from_ical, text, timezone=zone)))
         return found
 
     def _zone(self, line: _Property) -> tzinfo:
-        """Return the zone that a line names. Raises Invalid."""
+        """Resolve a property's TZID. Raises Invalid."""
         name = line.zone
         if name not in self._zones:
             with warnings.catch_warnings():
-                warnings.simplefilter("ignore")  # one names the place that ends a longer name
+                warnings.simplefilter("ignore")  # it warns when it matches a suffix of the name
                 found = _KNOWN_ZONES.timezone(name)
             if found is None and name in self._own_zones:
                 found = _told(self._own_zones[name], name, lambda: self._own_zone(name))
@@ -364,7 +365,7 @@ class _Calendar:
 
 
 class _TzdataZones(ZONEINFO):
-    """The zones that jobs have, which are the same on every machine."""
+    """Provides the same zone data that jobs use, which is identical on every host."""
 
     def timezone(self, name: str) -> tzinfo | None:
         try:
@@ -377,7 +378,7 @@ _KNOWN_ZONES = TZP(_TzdataZones())
 
 
 def _rule(fields: dict[str, str], start: datetime, low: datetime) -> Iterable[datetime]:
-    """Return the times of a rule; without COUNT it begins as late as gives the same times from `low` on."""
+    """Return a rule's occurrences. Without COUNT, skip ahead to shortly before `low`."""
     interval = int(fields.get("INTERVAL", "1"))
     if interval < 1:
         raise ValueError("INTERVAL must be at least 1")
@@ -394,7 +395,7 @@ def _rule(fields: dict[str, str], start: datetime, low: datetime) -> Iterable[da
 
 
 def _told(line: int, text: str, read: Callable[[], _T]) -> _T:
-    """Return what `read` makes of a text; what a library cannot read is told with the line."""
+    """Call `read`, and convert a parser error to Invalid with the line number."""
     try:
         return read()
     except _UNREADABLE as error:

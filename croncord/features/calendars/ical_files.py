@@ -1,7 +1,4 @@
-"""iCalendar files as people hand them over, and what is asked and answered about one.
-
-`croncord.features.calendars.ical_reader` has them read.
-"""
+"""Decoding of iCalendar files, and the request and response of the calendar reader."""
 
 import re
 from datetime import datetime
@@ -14,12 +11,12 @@ from croncord.errors import FieldError
 from croncord.text.files import decode_text, plain_lines
 
 BYTES_MAX: Final = 16 * 2**20
-"""Room for ten thousand events with their texts and guests; of past ones only the size counts."""
+"""Enough for 10,000 events with descriptions and attendees. Past events count only by size."""
 _SPLIT_CHARACTER = re.compile(rb"([\xc2-\xf4][\x80-\xbf]*)(\r?\n[ \t])([\x80-\xbf]+)")
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What to read, and the time around which it is read."""
+    """A file to parse, with the time around which its events are expanded."""
 
     data: bytes
     timezone: str
@@ -27,7 +24,7 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """The periods, or what is wrong."""
+    """The parsed periods, or the errors."""
 
     periods: tuple[Period, ...] = ()
     errors: tuple[FieldError, ...] = ()
@@ -35,8 +32,8 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 def calendar_text(data: bytes, name: str) -> str:
-    """Return what a file says. Raises Invalid, on the field `name`.
+    """Decode an iCalendar file. Raises Invalid for the field `name`.
 
-    A long line may go on in the next one from the middle of a character.
+    Lines may be folded in the middle of a multi-byte character.
     """
     return plain_lines(decode_text(_SPLIT_CHARACTER.sub(rb"\1\3\2", data), name))

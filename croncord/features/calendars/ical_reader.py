@@ -1,4 +1,4 @@
-"""Has calendar files read by a process of their own, so that none can hold up this one."""
+"""Parses calendar files in a subprocess, so that no file can block the daemon."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ _WORKER = str(Path(__file__).with_name("ical_worker.py"))
 
 
 class CalendarReader:
-    """Has files read one after the other."""
+    """Parses one calendar file at a time."""
 
     def __init__(self) -> None:
         self._slots = Slots("calendar files", 1)

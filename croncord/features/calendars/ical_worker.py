@@ -1,7 +1,7 @@
-"""Works out the periods of one iCalendar file, as a program of its own that ends in time.
+"""Subprocess that expands one iCalendar file into periods.
 
-It reads a `Request` and writes an `Answer`. A hostile series
-cannot be told from a long one beforehand, so what bounds the work is processor time and memory.
+It reads a `Request` and writes an `Answer`. A malicious recurrence rule cannot be distinguished
+from a long one in advance, so CPU time and memory are limited.
 """
 
 import os
@@ -23,14 +23,14 @@ _NICENESS: Final = 5
 
 
 def main() -> None:
-    """Answer the request on standard input."""
+    """Handle the request on stdin."""
     os.nice(_NICENESS)
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
     sys.stdout.buffer.write(msgspec.msgpack.encode(answer(sys.stdin.buffer.read())))
 
 
 def answer(data: bytes) -> Answer:
-    """Read the file of an encoded request, for so long as its size allows."""
+    """Parse the file in an encoded request, with a CPU time limit that depends on its size."""
     signal.signal(signal.SIGPROF, _stop)
     signal.setitimer(signal.ITIMER_PROF, SECONDS + SECONDS_PER_MEGABYTE * len(data) / 2**20)
     try:

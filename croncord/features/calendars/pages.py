@@ -1,4 +1,4 @@
-"""Calendars: their list, a month of each to look at, and the form that makes and changes them."""
+"""Calendar pages: list, month view and edit form."""
 
 import re
 from calendar import Calendar as Month
@@ -37,14 +37,14 @@ Typed = Mapping[str, Any]
 
 
 class Day(NamedTuple):
-    """A field of the month."""
+    """A cell of the month view."""
 
     at: date
     hours: Sequence[Hours]
 
     @property
     def words(self) -> list[str]:
-        """What the calendar names of the day; of many parts the first ones."""
+        """Labels for the first few time ranges that the calendar covers on this day."""
         if self.hours and self.hours[0].is_day:
             return ["all day"]
         shown = [f"{start:%H:%M} – {_end(end)}" for start, end in self.hours[:_SHOWN]]
@@ -53,14 +53,14 @@ class Day(NamedTuple):
 
 
 class CalendarPages:
-    """`/calendars` and `/calendar/{name}`."""
+    """Handlers for `/calendars` and `/calendar/{name}`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._calendars = frame.services.calendars
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes. A calendar may have any name, so each is under a path of its own."""
+        """Return the routes. `/calendar/` is separate because a calendar may have any name."""
         return [
             web.get("/calendars", self.show_all),
             web.get("/calendars/new", self.new),
@@ -72,12 +72,11 @@ class CalendarPages:
         ]
 
     async def show_all(self, request: web.Request) -> web.Response:
-        """Show the list."""
         calendars = await self._calendars.list(auth.caller(request))
         return await self._frame.page(request, "calendars.html", {"calendars": calendars})
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show a month of a calendar, and what makes it."""
+        """Show one month of a calendar, and its definition."""
         return await self._show(request)
 
     async def _show(self, request: web.Request, error: CronCordError | None = None) -> web.Response:
@@ -101,14 +100,12 @@ class CalendarPages:
         )
 
     async def new(self, request: web.Request) -> web.Response:
-        """Show an empty form."""
         auth.caller(request).require("operator")
         zone = self._frame.choices(request).zone
         typed = dict.fromkeys(_TEXTS, "") | {"timezone": zone, "weekdays": [], "periods": ""}
         return await self._form(request, typed)
 
     async def edit(self, request: web.Request) -> web.Response:
-        """Show the form of a calendar."""
         caller = auth.caller(request)
         caller.require("operator")
         held = await self._calendars.get(caller, request.match_info["name"])
@@ -117,16 +114,15 @@ class CalendarPages:
         return await self._form(request, typed, held=held)
 
     async def create(self, request: web.Request) -> web.Response:
-        """Make a calendar; one of that name is not replaced."""
+        """Create a calendar. An existing one with the same name is not replaced."""
         return await self._take(request, None)
 
     async def save(self, request: web.Request) -> web.Response:
-        """Replace a calendar by what the form says."""
         name = request.match_info["name"]
         return await self._take(request, await self._calendars.get(auth.caller(request), name))
 
     async def _take(self, request: web.Request, held: Typed | None) -> web.Response:
-        """Save what was typed, or only show what would come of it."""
+        """Save the submitted form, or only preview the result."""
         caller, typed = auth.caller(request), await _typed(request)
         caller.require("operator")
         name = typed["name"] if held is None else held["name"]
@@ -143,7 +139,6 @@ class CalendarPages:
             return await self._form(request, typed, held=held, error=error)
 
     async def delete(self, request: web.Request) -> web.Response:
-        """Delete a calendar that no job names."""
         name = request.match_info["name"]
         try:
             await self._calendars.delete(auth.caller(request), name)
@@ -156,7 +151,7 @@ class CalendarPages:
     async def _put(
         self, caller: Caller, name: str, typed: Typed, held: Typed | None
     ) -> dict[str, Any]:
-        """Save what was typed, with the periods of a file or an address; without one they stay."""
+        """Save the calendar. Its periods are kept unless a file or URL replaces them."""
         fields = _fields(typed)
         if typed["file"]:
             return await self._calendars.import_file(caller, name, typed["file"].data, fields)
@@ -167,7 +162,10 @@ class CalendarPages:
     async def _look(
         self, caller: Caller, name: str, typed: dict[str, Any], held: Typed | None
     ) -> CalendarSpec:
-        """Return what would be saved. A file is not chosen twice: its periods stay in the form."""
+        """Return the calendar that would be saved.
+
+        An uploaded file's periods are kept in the form, so that it need not be uploaded again.
+        """
         fields = _fields(typed) | {"name": name}
         if not typed["file"]:
             kept = _kept(typed, held)
@@ -178,7 +176,7 @@ class CalendarPages:
         return spec
 
     def _done(self, saved: dict[str, Any]) -> web.Response:
-        """Go on to the calendar, to the month in which the next thing happens that a file brought."""
+        """Redirect to the calendar, at the month in which its next imported period ends."""
         now = self._frame.services.clock.now()
         ends = (instant(period["end"]) for period in saved["periods"])
         coming = next((end for end in ends if end is not None and end > now), None)
@@ -187,7 +185,7 @@ class CalendarPages:
         return see_other(f"/calendar/{quote(saved['name'], safe='')}{month}", note)
 
     def _coming(self, spec: CalendarSpec) -> Iterator[Day]:
-        """Yield the days of the next year of which the calendar names something."""
+        """Yield the days in the next year that the calendar covers, fully or in part."""
         today = self._frame.services.clock.now().astimezone(zone_info(spec.timezone)).date()
         days = (Day(at, hours) for at, hours in named_hours(spec, today, 366))
         return (day for day in days if day.hours)
@@ -222,18 +220,18 @@ class CalendarPages:
 
 
 def _first_day(month: str, today: date) -> date:
-    """Return the first day of a month as the address has it, of this month for anything else."""
+    """Return the first day of a `YYYY-MM` month, or of the current month if it is invalid."""
     return date.fromisoformat(f"{month}-01") if _MONTH.fullmatch(month) else today.replace(day=1)
 
 
 def _fields(typed: Typed) -> dict[str, Any]:
-    """Return the API's fields of what was typed."""
+    """Convert the form input to API fields."""
     fields = {key: typed[key] for key in ("kind", "description", "timezone", "weekdays")}
     return fields | {key: _SEPARATOR.split(typed[key]) if typed[key] else [] for key in _LISTS}
 
 
 def _kept(typed: Typed, held: Typed | None) -> dict[str, Any]:
-    """Return the periods of the file that was looked at, else those that the calendar has."""
+    """Return the periods of the previewed file, or else the calendar's existing ones."""
     if typed["periods"]:
         pairs = (period.partition("/") for period in typed["periods"].split())
         return {"periods": [{"start": start, "end": end} for start, _, end in pairs]}
@@ -247,7 +245,7 @@ def _end(end: datetime) -> str:
 
 
 async def _typed(request: web.Request) -> dict[str, Any]:
-    """Return what was typed, ticked and chosen. The address may be a secret and has that name."""
+    """Return the form input. The URL may be a secret, so its field is named `value`."""
     post = await form_of(request)
     typed: dict[str, Any] = {name: str(post.get(name, "")).strip() for name in _TEXTS}
     file = post.get("file")

@@ -1,4 +1,4 @@
-"""Calendars: named sets of times that jobs keep to."""
+"""Calendars: named sets of times that allow or block scheduled runs."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, datetime
@@ -35,12 +35,11 @@ class CalendarSourceView(View, frozen=True, kw_only=True):
     """
 
     address: str
-    """Without its path, which may be a secret."""
     read_at: Time
-    """When it was last read; the periods are of then."""
+    """Time of the last successful refresh."""
     next_at: Time
     error: str
-    """Why it could not be read since; empty when it could."""
+    """Why refreshing has failed since; empty if it has not."""
 
 
 class CalendarView(View, frozen=True, kw_only=True):
@@ -55,9 +54,9 @@ class CalendarView(View, frozen=True, kw_only=True):
     times: list[str]
     periods: list[PeriodView]
     source: CalendarSourceView | None
-    """Sent back with PUT, the calendar goes on being read from there."""
+    """Include it in a PUT request to keep refreshing the calendar from this source."""
     jobs: list[str]
-    """Names of the jobs that keep to it; read only."""
+    """Names of the jobs that use the calendar; read-only."""
     updated_at: Time
     updated_by: str
 
@@ -66,7 +65,7 @@ _READ_ONLY = frozenset({"jobs", "updated_at", "updated_by"})
 
 
 class CalendarService:
-    """What people do with calendars."""
+    """Manages calendars."""
 
     def __init__(
         self, state_client: StateClient, reader: CalendarReader, feeds: CalendarFeeds
@@ -76,13 +75,11 @@ class CalendarService:
         self._feeds = feeds
 
     async def list(self, caller: Caller, *, stale: bool = False) -> Rows:
-        """Return all calendars by name."""
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
         return await self._views(caller, [it for _, it in sorted(agreed.calendars.items())])
 
     async def get(self, caller: Caller, name: str, *, stale: bool = False) -> Json:
-        """Return one calendar. Raises NotFound."""
         caller.require("viewer")
         calendar = _find(await self._state_client.read(stale=stale), name)
         return (await self._views(caller, [calendar]))[0]
@@ -90,7 +87,7 @@ class CalendarService:
     async def days(
         self, caller: Caller, name: str, first: date, count: int
     ) -> Mapping[date, Sequence[Hours]]:
-        """Return so many days with the hours of each that the calendar names. Raises NotFound."""
+        """Return the hours that the calendar covers on each of `count` days. Raises NotFound."""
         caller.require("viewer")
         spec = _find(await self._state_client.read(), name).spec
         return dict(named_hours(spec, first, count))
@@ -98,14 +95,14 @@ class CalendarService:
     def closing(
         self, caller: Caller, names: Iterable[str], times: Iterable[datetime]
     ) -> dict[datetime, str]:
-        """Return those of the times that the calendars of these names close, with the name of one."""
+        """Map each time that the named calendars block to the name of a blocking calendar."""
         caller.require("viewer")
         held = self._state_client.state.calendars
         calendars = [held[name] for name in names if name in held]
         return {at: name for at in times if (name := closed_by(calendars, at))}
 
     async def put(self, caller: Caller, name: str, fields: Json) -> Json:
-        """Create a calendar, or replace it; ticks that are decided stay as they are."""
+        """Create or replace a calendar. Ticks that are already decided do not change."""
         caller.require("operator")
         tidy = {key: value for key, value in fields.items() if key not in _READ_ONLY}
         source = None
@@ -117,21 +114,21 @@ class CalendarService:
             message = f"is {spec.name!r} in the request body but {name!r} in the URL"
             raise Invalid([FieldError("name", message)])
         if source is not None:
-            # Its days may begin in another zone now.
+            # Refresh now, because the time zone may have changed.
             source = msgspec.structs.replace(source, next_at=self._state_client.now())
         return await self._put(caller, spec, source)
 
     async def import_file(self, caller: Caller, name: str, data: bytes, fields: Json) -> Json:
-        """Create or replace a calendar by the events of an iCalendar file, and these fields.
+        """Create or replace a calendar from an iCalendar file and these fields.
 
-        Recurring events are unrolled from a year ago to five years ahead; import again to go on.
+        Recurring events are expanded from one year ago to five years ahead; import again to extend.
         """
         return await self._put(caller, await self.read_file(caller, name, data, fields))
 
     async def read_file(self, caller: Caller, name: str, data: bytes, fields: Json) -> CalendarSpec:
         """Return what `import_file` would save."""
         caller.require("operator")
-        # The rest of the definition is checked first: a wrong zone is not the file's fault.
+        # Validate the other fields first, so that an invalid time zone is not blamed on the file.
         spec = read_calendar(fields | {"name": name}, may_be_empty=True)
         periods = await self._reader.periods(
             data, spec.timezone, self._state_client.now(), caller=caller.name
@@ -147,12 +144,12 @@ class CalendarService:
         return msgspec.structs.replace(spec, periods=periods)
 
     async def import_address(self, caller: Caller, name: str, url: str, fields: Json) -> Json:
-        """Create or replace a calendar by these fields and what an address gives, also each hour.
+        """Create or replace a calendar that is refreshed hourly from a URL.
 
-        Only admins decide where nodes connect to.
+        Admins only, because it makes nodes connect to that URL.
         """
         caller.require("admin")
-        # The rest of the definition is checked first: a wrong zone is not the file's fault.
+        # Validate the other fields first, so that an invalid time zone is not blamed on the file.
         spec = read_calendar(fields | {"name": name}, may_be_empty=True)
         periods, source = await self._feeds.begin(name, url, spec.timezone)
         return await self._put(caller, msgspec.structs.replace(spec, periods=periods), source)
@@ -166,7 +163,7 @@ class CalendarService:
         return (await self._views(caller, [calendar]))[0]
 
     async def delete(self, caller: Caller, name: str) -> None:
-        """Delete a calendar. Raises Conflict while a job names it."""
+        """Delete a calendar. Raises Conflict if a job uses it."""
         caller.require("operator")
         await self._state_client.propose(
             lambda at: DeleteCalendar(at=at, by=caller.name, name=name)

@@ -1,4 +1,4 @@
-"""A failover drill: leadership is handed over or a node frozen; then every tick is accounted for."""
+"""The failover drill page: transfer leadership or freeze a node, then check every run."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -24,27 +24,26 @@ _BY_SCHEDULE = frozenset({"schedule", "catch_up", "every_node"})
 
 
 class Account(NamedTuple):
-    """What became of the ticks of the drill's minute."""
+    """Outcome of the runs scheduled during the drill's minute."""
 
     rows: list[dict[str, Any]]
     launched: int
     waiting: int
     not_run: int
-    """Skipped or missed, by a rule."""
+    """Number of skipped or missed runs."""
     doubles: int
-    """Ticks with more rows than they should have."""
+    """Number of scheduled times with duplicate run records."""
     latest_ms: int | None
     is_partial: bool
 
 
 class DrillPage:
-    """`/cluster/drill`."""
+    """Handlers for `/cluster/drill`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/cluster/drill", self.show),
             web.post("/cluster/drill", self.begin),
@@ -52,7 +51,7 @@ class DrillPage:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Explain the drill, or report on the one whose beginning the address names."""
+        """Explain the drill, or report on the drill that started at `?since=`."""
         caller = auth.caller(request)
         caller.require("admin")
         services = self._frame.services
@@ -80,13 +79,13 @@ class DrillPage:
         return await self._frame.page(request, "drill.html", context)
 
     async def begin(self, request: web.Request) -> web.Response:
-        """Hand leadership over, and go on to the report."""
+        """Transfer leadership and redirect to the report."""
         report = await self._report(request)
         await self._frame.services.cluster.transfer_leader(auth.caller(request))
         return see_other(report)
 
     async def freeze(self, request: web.Request) -> web.Response:
-        """Freeze the chosen node, and go on to the report."""
+        """Freeze the selected node and redirect to the report."""
         post = await form_of(request)
         node, seconds = str(post.get("node", "")), str(post.get("seconds", ""))
         if not seconds.isdecimal() or len(seconds) > 4:
@@ -98,7 +97,7 @@ class DrillPage:
         return see_other(f"{report}&{urlencode({'frozen': node, 'seconds': done['seconds']})}")
 
     async def _report(self, request: web.Request) -> str:
-        """Return the address of the report of a drill that begins now."""
+        """Return the URL of the report for a drill that starts now."""
         services = self._frame.services
         before = await services.cluster.show(auth.caller(request), stale=True)
         where = {"from": before["leader"] or "", "term": before["term"]}
@@ -106,7 +105,7 @@ class DrillPage:
 
 
 def account(rows: Iterable[Mapping[str, Any]], *, is_partial: bool) -> Account:
-    """Account for the rows that the schedule made."""
+    """Summarize the scheduled runs among the run records."""
     shown = [dict(row) for row in rows if row["trigger"] in _BY_SCHEDULE]
     states = Counter(row["state"] for row in shown)
     ticks = Counter(

@@ -1,4 +1,4 @@
-"""Failover drills: a node stands still for some seconds while the others go on."""
+"""Failover drills: freeze a node for a few seconds while the others continue."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -17,21 +17,21 @@ Freezer = Callable[[FreezeOrder], Awaitable[None]]
 
 
 class DrillService:
-    """Has nodes frozen, never so many that the rest has no majority."""
+    """Freezes nodes, unless the cluster would lose quorum."""
 
     def __init__(
         self, state_client: StateClient, name: str, peers: Peers | None, freeze: Freezer | None
     ) -> None:
-        """Take what freezes this node; None where that is not possible."""
+        """`freeze` freezes this node; None if that is not possible."""
         self._state_client = state_client
         self._name = name
         self._peers = peers
         self._freeze = freeze
 
     async def freeze(self, caller: Caller, name: str, fields: Json) -> Json:
-        """Have a node frozen for some seconds; it comes back by itself.
+        """Freeze a node for a few seconds; it resumes automatically.
 
-        Raises NotFound, Conflict when it is down or the rest would be no majority, Unreachable.
+        Raises NotFound, Unreachable, and Conflict if the node is down or quorum would be lost.
         """
         caller.require("admin")
         order = FreezeOrder(seconds=read_fields(Freeze, fields).seconds, by=caller.name)
@@ -57,7 +57,7 @@ class DrillService:
         return {"node": name, "seconds": order.seconds}
 
     def _way_to(self, name: str, http: str) -> Freezer:
-        """Return what freezes that node. Raises Unreachable."""
+        """Return the function that freezes the node. Raises Unreachable."""
         if name == self._name and self._freeze is not None:
             return self._freeze
         if name != self._name and self._peers is not None:
@@ -65,7 +65,7 @@ class DrillService:
         raise Unreachable(f"this node cannot freeze {name} for a failover drill")
 
     def check_majority_without(self, name: str) -> None:
-        """Raise Conflict when the voters that answer, without this one, are no majority."""
+        """Raise Conflict if the other reachable voters are not a quorum."""
         voters = self._state_client.replica.status().members
         nodes = self._state_client.state.nodes
         left = [v for v in voters if v != name and v in nodes and nodes[v].up]

@@ -21,14 +21,13 @@ _RELEASED_EVENTS: Final = re.compile(r"start|success|failure|0*(1?\d?\d|2[0-4]\d
 
 
 class PingQuery(Value, frozen=True, kw_only=True):
-    """Which run a ping belongs to."""
+    """Selects the run that a ping belongs to."""
 
     rid: str = ""
     """An ID that the client chooses for the run, such as a UUID."""
 
 
 async def report(call: Call[PingQuery]) -> web.Response:
-    """GET, HEAD and POST /ping/{job_id}/{key} and /ping/{job_id}/{key}/{event}."""
     request = call.request
     event = request.match_info.get("event", "success")
     await call.services.pings.report(
@@ -46,13 +45,16 @@ async def report(call: Call[PingQuery]) -> web.Response:
 
 
 def _expects_no_content(request: web.Request, event: str) -> bool:
-    """Whether earlier releases accepted the request, with 204. Healthchecks clients need 200."""
+    """Return whether earlier releases accepted the request, and responded with 204.
+
+    Healthchecks clients need 200.
+    """
     is_plain = not any(request.query.values()) and not request.path.endswith("/")
     return request.method == "POST" and is_plain and bool(_RELEASED_EVENTS.fullmatch(event))
 
 
 async def _read_end(request: web.Request) -> Body:
-    """Return the end of the body, or of as much as arrived: a broken body must not lose the ping."""
+    """Return the tail of the body, even if incomplete: a broken body must not lose the ping."""
     kept, size = bytearray(), 0
     with suppress(TimeoutError, ConnectionError, HttpProcessingError, web.RequestPayloadError):
         async with asyncio.timeout(BODY_SECONDS):

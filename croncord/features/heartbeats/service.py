@@ -26,7 +26,7 @@ from croncord.state.ping_commands import AttachPingLog, PingEvent, RecordPing
 from croncord.state.worker_orders import is_worker
 
 BODY_BYTES_MAX: Final = 2**20
-"""Of a longer request body, the end is kept."""
+"""A longer request body is truncated to its end."""
 STORE_SECONDS: Final = 5.0
 """A slow disk must not delay the response until the client gives up and repeats the ping."""
 _EVENTS: Final[Mapping[str, PingEvent]] = MappingProxyType(

@@ -1,4 +1,4 @@
-"""`/api/v1/jobs:import`."""
+"""Job import endpoint: `/api/v1/jobs:import`."""
 
 from aiohttp import web
 
@@ -7,7 +7,6 @@ from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
 
 
 async def take(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs:import."""
     wish = await call.body(ImportWish)
     return json_answer(await call.services.imports.take(call.caller, wish))
 

@@ -1,4 +1,4 @@
-"""`croncord import`: the jobs of Cronicle and Dkron as jobs of the cluster."""
+"""`croncord import`: import jobs from Cronicle and Dkron."""
 
 import argparse
 import os
@@ -35,7 +35,6 @@ Reader = Callable[..., list[Found]]
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `import` and its verbs."""
     verbs = add_noun(nouns, "import", "migrate jobs from Cronicle or Dkron")
     _add(
         verbs,
@@ -138,7 +137,7 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
 
 
 async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
-    """Note in each item what importing it changes in the cluster."""
+    """Record the planned change in each item."""
     level = (await client.get(path_of("cluster"))).get("level") or {"agreed": 1}
     for item in items:
         if item.spec and level["agreed"] < _LEVEL_OF_ORIGINS:
@@ -147,7 +146,7 @@ async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
 
 
 async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
-    """Note in the items what the cluster would refuse."""
+    """Record the cluster's rejections and warnings in the items, without saving."""
     drafts = [copy(item) for item in items]
     try:
         await _compare(client, drafts)
@@ -160,7 +159,7 @@ async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
 
 
 async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
-    """Save what differs; what is refused is noted in the items."""
+    """Save the changed jobs and record rejections in the items."""
     by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
     steps: list[Step] = [
         (name, _step(client, item)) for name, item in by_name.items() if item.change != "unchanged"
@@ -211,7 +210,7 @@ def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
 
 
 def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
-    """Return what would stand below every job."""
+    """Return the notes that apply to every job."""
     first, *others = [item.remarks for item in items if item.spec] or [[]]
     return [remark for remark in first if others and all(remark in each for each in others)]
 

@@ -1,4 +1,4 @@
-"""Asks the cluster which imported jobs have a target that matches no node."""
+"""Detection of imported jobs whose target matches no node."""
 
 from collections.abc import Iterable, Sequence
 
@@ -35,7 +35,7 @@ async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
 
 
 def say_without_node(names: Sequence[str]) -> None:
-    """List those jobs again at the end of the output."""
+    """Print the jobs that no node can run, if any."""
     if names:
         say(
             paint(f"No node can run these jobs yet: {', '.join(map(words.cell, names))}.", "yellow")

@@ -15,9 +15,9 @@ from croncord.state.state import ClusterState
 
 
 class ExistingJobs(Mapping[str, Json]):
-    """A caller's jobs at one moment, by name. Any thread may read it.
+    """A thread-safe snapshot of the jobs that a caller can see, by name.
 
-    A job is converted to the form of the API only when it is looked up.
+    A job is converted to its API form only when it is looked up.
     """
 
     def __init__(self, jobs: Mapping[str, Job], spellings: Mapping[str, str]) -> None:
@@ -26,7 +26,6 @@ class ExistingJobs(Mapping[str, Json]):
 
     @classmethod
     async def read(cls, state: ClusterState, caller: Caller) -> Self:
-        """Return the jobs that the caller may see now."""
         jobs: dict[str, Job] = {}
         spellings: dict[str, str] = {}
         async for job in paced(seen_jobs(state, caller)):

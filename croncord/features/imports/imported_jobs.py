@@ -1,4 +1,4 @@
-"""Jobs of other schedulers as jobs of the cluster: what each becomes, and what importing it changes."""
+"""Conversion of other schedulers' jobs, and comparison with the jobs in the cluster."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,39 +16,40 @@ from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, merged
 
 _WAITS: Final = {"paused": digest_of(True)}
-"""What a job remembers that was imported with --paused."""
+"""Marker in the origin of a job that was imported with --paused."""
 
 
 @dataclass
 class ImportedJob:
-    """A job as the old scheduler calls it, and what becomes of it."""
+    """A job of the source scheduler and the result of importing it."""
 
     label: str
     remarks: Sequence[str]
     spec: JobSpec | None = None
-    """The job that does the same; None when it is refused."""
+    """The equivalent CronCord job; None if it is rejected."""
     change: ChangeKind | None = None
-    """What importing it does to the cluster, once that was compared."""
+    """The effect on the cluster; set by `compare`."""
     version: int | None = None
-    """Of the job that is updated."""
+    """Version of the existing job that is updated."""
     refusal: str = ""
     """Why it is not imported."""
     said: Sequence[str] = ()
-    """The fields that the old scheduler says something about."""
+    """The fields that the source scheduler defines."""
     old: list[datetime] | None = None
-    """Its next runs by the old rules; None when nobody can know them."""
+    """Next run times in the source scheduler; None if they cannot be predicted."""
     new: list[datetime] = field(default_factory=list)
-    """Its next runs by ours."""
+    """Next run times in CronCord."""
 
     @property
     def waits(self) -> bool:
-        """Whether --paused holds it back, and not the old scheduler."""
+        """Whether the job is paused by --paused, not by the source scheduler."""
         return self.spec is not None and self.spec.origin.imported == _WAITS
 
     def told_of(self, job: Mapping[str, Any]) -> Sequence[str]:
-        """Return what the old scheduler says, but for whether it is paused: that was decided here since.
+        """Return the fields to overwrite in an existing job.
 
-        A job that waits since an import with --paused goes on now.
+        The pause state is preserved, except that a job paused by an earlier import with --paused is
+        resumed.
         """
         assert self.spec is not None
         told = [name for name in self.said if name not in {"paused", "origin"}]
@@ -59,7 +60,7 @@ class ImportedJob:
 def read_found(
     found: Iterable[Found], *, prefix: str, paused: bool, now: datetime, count: int
 ) -> list[ImportedJob]:
-    """Return what becomes of each, with `count` next runs."""
+    """Convert each job and compute its next `count` run times."""
     return [_read(each, prefix, paused, now, count) for each in found]
 
 
@@ -85,11 +86,11 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
 
 
 def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]]) -> None:
-    """Note for each job whether it is created, updated or there already.
+    """Record for each job whether the import creates it, updates it or leaves it unchanged.
 
-    What a person has set on an imported job and its source does not tell, such as tags or a time
-    limit, stays. A job of the same name that came from elsewhere is left alone. `current` holds jobs
-    as the API lists them.
+    Settings that a user added and the source does not define, such as tags or a timeout, are
+    preserved. A job of the same name with another origin is left alone. `current` holds jobs as the
+    API lists them.
     """
     for item in items:
         if item.spec is None:
@@ -112,18 +113,18 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
 
 
 class HasSpec(Protocol):
-    """Something that may become a job."""
+    """An item that may hold a job definition."""
 
     @property
     def spec(self) -> JobSpec | None:
-        """The job; None for none."""
+        """The job definition, if any."""
 
 
 Becoming = TypeVar("Becoming", bound=HasSpec)
 
 
 def in_order(items: Iterable[Becoming]) -> Iterator[Becoming]:
-    """Return jobs after those that they run after, which must be there first."""
+    """Return the items in dependency order, because upstream jobs must be saved first."""
     waiting = {item.spec.name: item for item in items if item.spec is not None}
 
     def upstream_of(name: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Texts of other schedulers as jobs: a form for the text, then what would come of it, to choose from."""
+"""The import page: preview and import jobs from the files of other schedulers."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -36,24 +36,22 @@ _DONE: Final = {"create": "created", "update": "updated", "delete": "deleted"}
 
 
 class ImportPage:
-    """`/jobs/import`."""
+    """Handlers for `/jobs/import`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [web.get("/jobs/import", self.new), web.post("/jobs/import", self.take)]
 
     async def new(self, request: web.Request) -> web.Response:
-        """Show an empty form."""
         auth.caller(request).require_some_job("edit")
         zone = self._frame.choices(request).zone
         typed = dict.fromkeys(_TEXTS, "") | {"timezone": zone, "paused": False}
         return await self._form(request, typed)
 
     async def take(self, request: web.Request) -> web.Response:
-        """Show what would come of the text, make the jobs that were chosen, or go back to the form."""
+        """Preview the import, create the selected jobs, or return to the form."""
         caller, post = auth.caller(request), await form_of(request)
         caller.require_some_job("edit")
         typed: dict[str, Any] = {name: str(post.get(name, "")) for name in _TEXTS}
@@ -72,7 +70,7 @@ class ImportPage:
     async def _found(
         self, request: web.Request, typed: Mapping[str, Any], found: ImportAnswer, *, is_done: bool
     ) -> web.Response:
-        """Show what becomes of each part of the text."""
+        """Show the planned or actual result for each item."""
         items = [it for it in found.items if it.job or it.refused or it.notes]
         context = {
             "typed": typed,
@@ -115,7 +113,7 @@ class ImportPage:
 
 
 def _wish(typed: Mapping[str, Any], chosen: Sequence[object] | None) -> ImportWish:
-    """Return what is asked for; without a choice only to look. Raises Invalid."""
+    """Build the import request, a dry run if `chosen` is None. Raises Invalid."""
     try:
         labels = pairs_in(typed["labels"])
     except ValueError as error:
@@ -129,13 +127,13 @@ def _may_choose(change: str | None, refused: str) -> bool:
 
 
 def _shown(value: object) -> str:
-    """Write a value of a field, as in a job file."""
+    """Format a field value as in a job file."""
     text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
     return text[:_LONGEST] or "none"
 
 
 def _take_upload(typed: dict[str, Any], upload: object) -> None:
-    """Put a chosen file in the place of the text. Raises Invalid when it is none."""
+    """Replace the text with the uploaded file. Raises Invalid if it is too large or not text."""
     if not isinstance(upload, Upload):
         return
     if upload.size > FILES_BYTES_MAX:

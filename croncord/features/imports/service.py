@@ -1,6 +1,6 @@
-"""Texts of other schedulers as jobs: what would come of one, in words and times, and making the jobs.
+"""Preview and import of jobs from crontab, Cronicle, Dkron and job files.
 
-What a text means and changes is decided in `croncord.features.imports.sources`, for the command line too.
+Parsing and comparison are in `croncord.features.imports.sources`, which the CLI also uses.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ from croncord.service.state_client import StateClient
 from croncord.text.files import plain_lines
 
 JOBS_MAX: Final = 500
-"""At most so many jobs, or lines of a crontab, at once; machines have some dozens."""
+"""Maximum jobs or crontab lines per import. A typical host has a few dozen."""
 _TIMES: Final = 3
 _LEVEL_OF_ORIGINS: Final = 2
 _READ_AS: Final[Mapping[TextKind, str]] = {
@@ -64,28 +64,27 @@ class ImportWish(Value, frozen=True, kw_only=True):
 
     text: str
     kind: TextKind | Literal[""] = ""
-    """Empty: find out."""
+    """Detected automatically if empty."""
     file: Annotated[str, msgspec.Meta(max_length=255)] = ""
-    """What the text was called; a crontab of that name is followed when it is imported again."""
+    """The source file name. A later import of a crontab with the same name updates its jobs."""
     user: str = ""
-    """Whose crontab it is."""
+    """The owner of the crontab."""
     node: str = ""
-    """The machine that a crontab is from, where its jobs stay; empty: they run on any."""
+    """The node that a crontab comes from, to which its jobs are pinned; empty for any node."""
     cron: Literal["", "debian", "cronie", "busybox", "bsd"] = ""
-    """For which cron a crontab was written; empty: find out."""
+    """The cron implementation that a crontab was written for; detected automatically if empty."""
     timezone: str = "UTC"
-    """Of the times, where the text names none."""
+    """Used if the text specifies no time zone."""
     prefix: str = ""
-    """Put before the names of new jobs, but those of job files."""
+    """Prefix for the names of new jobs, except those from job files."""
     tags: Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)] = ()
-    """Given to each new job."""
+    """Added to each new job."""
     labels: dict[Label, Label] = msgspec.field(default_factory=dict)
-    """New jobs run on nodes with all of these."""
+    """New jobs run on nodes that have all of these labels."""
     paused: bool = False
     jobs: tuple[str, ...] | None = None
-    """Which of the jobs are made, or deleted; null: all that are new or changed."""
+    """The jobs to save or delete; null for all new and changed jobs."""
     dry_run: bool = False
-    """Only tell what would come of it."""
 
 
 class FieldDifference(View, frozen=True, kw_only=True):
@@ -103,30 +102,29 @@ class ImportedView(View, frozen=True, kw_only=True):
     """
 
     source: str
-    """`line 3`, or what the old scheduler calls the job."""
+    """`line 3`, or the job's name in the old scheduler."""
     text: str
-    """The line of a crontab as it stands there."""
+    """The original crontab line."""
     job: str | None
-    """The job that does the same; null for settings and for what is refused."""
+    """The equivalent job; null for settings and rejected entries."""
     change: Literal["create", "update", "unchanged", "delete"] | None
-    """What importing it does. `delete`: its line is gone; that is only done when `jobs` names it."""
+    """`delete` means that the line is gone. The job is deleted only if `jobs` names it."""
     differences: list[FieldDifference]
     kept: list[str]
-    """Fields that were changed in the cluster, and stay so."""
+    """Fields that were changed in the cluster and are preserved."""
     when: str
-    """The schedule in words."""
+    """Description of the schedule."""
     timezone: str
     next: list[Time]
     old_next: list[Time] | None
-    """The next runs by the old scheduler's rules, where they can be known."""
+    """The next runs under the old scheduler's rules, if they can be computed."""
     user: str
     where: str
-    """Which nodes it may run on."""
+    """The nodes that it can run on."""
     paused: bool
     notes: list[str]
-    """What differs from the old scheduler, or is probably meant otherwise."""
+    """Differences from the old scheduler, and probable mistakes."""
     refused: str
-    """Why it is not imported; empty if it is."""
     done: bool
     """Whether the change was made."""
 
@@ -136,7 +134,7 @@ class ImportAnswer(View, frozen=True, kw_only=True):
 
     kind: TextKind
     read_as: str
-    """`A crontab, read as Debian's cron reads it`."""
+    """For example `Crontab of ada, parsed with the rules of …`."""
     notes: list[str]
     """Notes that apply to all entries."""
     items: list[ImportedView]
@@ -144,7 +142,7 @@ class ImportAnswer(View, frozen=True, kw_only=True):
 
 @dataclass
 class _Item:
-    """A part of the text on its way to a job."""
+    """An entry of the imported text and the job that it becomes."""
 
     source: str
     text: str = ""
@@ -157,7 +155,7 @@ class _Item:
     version: int | None = None
     differences: Sequence[Difference] = ()
     gone: str = ""
-    """The name of a job that has no line any more."""
+    """The name of a job whose crontab line no longer exists."""
     done: bool = False
     next: list[datetime] = field(default_factory=list)
 
@@ -169,7 +167,7 @@ class _Item:
 
 @dataclass(frozen=True)
 class Around:
-    """What the text is compared with."""
+    """The cluster state that an import is compared with."""
 
     jobs: ExistingJobs
     level: int
@@ -177,7 +175,7 @@ class Around:
 
 
 class ImportService:
-    """Takes texts over."""
+    """Previews and imports jobs."""
 
     def __init__(self, state_client: StateClient, jobs: JobService) -> None:
         self._state_client = state_client
@@ -185,9 +183,9 @@ class ImportService:
         self._slots = Slots("imports", 1)
 
     async def take(self, caller: Caller, wish: ImportWish) -> ImportAnswer:
-        """Return what would come of a text and, unless it is a dry run, make the jobs.
+        """Preview an import and, unless it is a dry run, save the jobs.
 
-        Raises Invalid for a text that cannot be read at all, or that holds too much.
+        Raises Invalid if the text cannot be parsed or has too many entries.
         """
         caller.require_some_job("edit")
         state = await self._state_client.read()
@@ -219,7 +217,7 @@ class ImportService:
             item.notes = [*item.notes, unmatched_warning(item.spec.target)]
 
     def _complete(self, item: _Item, wish: ImportWish) -> None:
-        """Add what the request says about all new jobs, and the script that a job keeps."""
+        """Add the request's tags and labels to a new job, and restore a preserved script."""
         if item.spec is None or item.change == "unchanged":
             return
         if item.change == "create":
@@ -237,7 +235,7 @@ class ImportService:
         *,
         with_warnings: bool,
     ) -> None:
-        """Refuse what saving would refuse. Jobs that are not chosen come last, to affect no other."""
+        """Validate the items as saving would. Unselected jobs go last, to affect no others."""
         saved = [item for item in in_order(items) if item.change in {"create", "update"}]
         saved.sort(key=lambda item: chosen is not None and item.name not in chosen)
         deleted = [item for item in items if item.change == "delete"]
@@ -298,7 +296,7 @@ class ImportService:
 
 
 def read_text(wish: ImportWish, around: Around) -> tuple[TextKind, str, list[_Item]]:
-    """Return what a text is, in words too, and what each of its parts becomes. Raises Invalid."""
+    """Parse the text. Return its kind, a description and its entries. Raises Invalid."""
     text = plain_lines(wish.text)
     if not text.strip():
         raise Invalid([FieldError("text", "is empty")])
@@ -328,7 +326,7 @@ def _bounded(count: int, what: str) -> None:
 def _crontab(
     wish: ImportWish, text: str, around: Around, *, system: bool
 ) -> tuple[str, list[_Item]]:
-    text = text.rstrip("\n") + "\n"  # what is pasted often lacks the last line end
+    text = text.rstrip("\n") + "\n"  # pasted text often lacks the final newline
     telling = (line.strip() for line in text.split("\n"))
     _bounded(sum(bool(line) and line[0] != "#" for line in telling), "lines")
     user = "" if system else wish.user
@@ -368,7 +366,7 @@ def _line(line: ImportedLine) -> _Item:
 
 
 def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
-    """Yield the jobs of Cronicle and Dkron."""
+    """Yield the jobs of a Cronicle or Dkron export."""
     reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
     found = reader(
         text.encode(errors="replace"), name=wish.file or "the input", timezone=wish.timezone

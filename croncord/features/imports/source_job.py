@@ -1,4 +1,4 @@
-"""A job of another scheduler and what becomes of it."""
+"""A job read from another scheduler, and shared helpers for importers."""
 
 import json
 import re
@@ -15,39 +15,39 @@ NAME_MAX = 128
 
 
 class OldTimes(Protocol):
-    """When the old scheduler runs a job, by its own rules."""
+    """A job's run times by the rules of the source scheduler."""
 
     def after(self, moment: datetime) -> Iterator[datetime]:
-        """Yield its runs after that, in order, in UTC."""
+        """Yield the run times after `moment`, in order, in UTC."""
 
 
 @dataclass
 class Found:
-    """A job as it was found, and the fields of the job that does the same."""
+    """A job of the source scheduler and the fields of the equivalent CronCord job."""
 
     label: str
-    """What the old scheduler calls it."""
+    """Its name in the source scheduler."""
     fields: dict[str, Any] = field(default_factory=dict)
-    """Named as the API names them; empty when it is refused."""
+    """Keyed by API field name; empty if the job is rejected."""
     remarks: list[str] = field(default_factory=list)
-    """What differs, or has to be done by hand."""
+    """Differences in behaviour, and required manual steps."""
     refusal: str = ""
-    """Why it cannot be kept."""
+    """Why the job cannot be imported."""
     times: OldTimes | None = None
-    """None when it never runs by itself, or nobody can know when."""
+    """None if the job has no schedule or its run times cannot be predicted."""
 
 
 class Refused(Exception):
-    """A job cannot be kept; the text says why."""
+    """A job cannot be imported; the message gives the reason."""
 
 
 def plain_name(text: str) -> str:
-    """Return a name that a job may have."""
+    """Convert `text` to a valid job name."""
     return " ".join(_FORBIDDEN.sub("-", text).split())[:NAME_MAX].strip() or "job"
 
 
 def free_name(text: str, taken: set[str], mark: str) -> str:
-    """Return a name that no other job has, with a mark where it would."""
+    """Return a unique job name, appending `mark` on a collision, and add it to `taken`."""
     wanted, mark = plain_name(text), plain_name(mark)
     ends = chain(["", f"-{mark}"], (f"-{mark}-{number}" for number in count(2)))
     name = next(name for end in ends if (name := wanted[: NAME_MAX - len(end)] + end) not in taken)
@@ -56,12 +56,12 @@ def free_name(text: str, taken: set[str], mark: str) -> str:
 
 
 def is_on(value: object) -> bool:
-    """Whether a switch is on, which may be written as a number."""
+    """Interpret a boolean setting, which may be written as a number."""
     return value not in (0, "0", False, None, "")
 
 
 def whole(fields: Mapping[str, Any], name: str, default: int = 0) -> int:
-    """Return a whole number from 0 on, also one that is written as text. Raises Refused."""
+    """Return a field as a non-negative integer, also accepting a string. Raises Refused."""
     value = fields.get(name)
     if value in (None, ""):
         return default
@@ -75,7 +75,7 @@ def whole(fields: Mapping[str, Any], name: str, default: int = 0) -> int:
 
 
 def table(fields: Mapping[str, Any], name: str) -> Mapping[str, Any]:
-    """Return an object that a job may have. Raises Refused."""
+    """Return an optional field that must be a JSON object. Raises Refused."""
     value = fields.get(name) or {}
     if not isinstance(value, dict):
         raise Refused(f"{name} must be an object, not {value!r}")
@@ -83,7 +83,7 @@ def table(fields: Mapping[str, Any], name: str) -> Mapping[str, Any]:
 
 
 def json_of(text: str, name: str, line: int = 1) -> Any:
-    """Return what a file says in JSON, from that line on. Raises ConfigError."""
+    """Parse JSON that starts at `line` of the file `name`. Raises ConfigError."""
     try:
         return json.loads(text, parse_constant=_no_number)
     except json.JSONDecodeError as error:

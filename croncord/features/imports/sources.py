@@ -1,8 +1,8 @@
-"""Jobs of other schedulers, read from their own files, as jobs of CronCord.
+"""Import of jobs from other schedulers.
 
-Each reader gives one `Found` per job: the fields of the job that does the same, what differs a little,
-or why it cannot be kept; and when the old scheduler would run it next, computed by its own rules and not
-by ours, so that both can be shown beside each other.
+Each reader returns one `Found` per job: the equivalent job's fields and any differences, or why it
+cannot be imported. It also computes the next run times by the old scheduler's own rules, so that a
+preview can show both side by side.
 """
 
 from croncord.features.imports.cronicle.events import read_cronicle

@@ -1,8 +1,8 @@
-"""Runs of another scheduler, found by looking at every day, hour, minute and second in turn.
+"""Brute-force computation of another scheduler's run times.
 
-Slow and plain on purpose: it shares nothing with our own evaluator, whose answers stand beside its.
-A wall time that the clocks skip has no run; one that they pass twice has two, as both schedulers that
-are imported have it.
+Deliberately simple and slow: it shares no code with CronCord's schedule evaluator, whose results
+are compared with these. A local time skipped by a DST change has no run and a repeated one has two,
+as in Cronicle and Dkron.
 """
 
 from collections.abc import Iterator
@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 
 DAYS_MAX = 5 * 366
-"""So far into the future is looked."""
+"""How far ahead to search."""
 _DAY = timedelta(days=1)
 
 
 @dataclass(frozen=True)
 class WallTimes:
-    """Sets of numbers that a wall time must be in."""
+    """A schedule given as the allowed values of each local time field."""
 
     zone: tzinfo
     minutes: frozenset[int] = frozenset(range(60))
@@ -28,10 +28,10 @@ class WallTimes:
     seconds: frozenset[int] = frozenset({0})
     years: frozenset[int] | None = None
     either_day: bool = False
-    """Whether a day of the month or a weekday is enough; else both must match."""
+    """Whether matching `days` or `weekdays` is enough; otherwise both must match."""
 
     def after(self, moment: datetime) -> Iterator[datetime]:
-        """Yield the runs after that, in order, in UTC."""
+        """Yield the run times after `moment`, in order, in UTC."""
         first = moment.astimezone(self.zone).date() - _DAY
         for offset in range(DAYS_MAX):
             day = first + offset * _DAY
@@ -45,7 +45,7 @@ class WallTimes:
         return (by_date or by_weekday) if self.either_day else (by_date and by_weekday)
 
     def _runs_of(self, day: date) -> Iterator[datetime]:
-        """Yield the runs of a day in order; an hour that comes twice is passed twice."""
+        """Yield a day's run times in order, including both passes of a repeated hour."""
         walls = (
             datetime.combine(day, time(hour, minute, second))
             for hour in sorted(self.hours)
@@ -59,7 +59,7 @@ class WallTimes:
             yield from sorted({run for wall in walls for run in self._instants(wall)})
 
     def _offset(self, day: date) -> timedelta | None:
-        """Return how far the zone is from UTC when a day begins."""
+        """Return the UTC offset at the start of `day`."""
         return datetime.combine(day, time(), self.zone).utcoffset()
 
     def _instants(self, wall: datetime) -> Iterator[datetime]:
@@ -71,26 +71,25 @@ class WallTimes:
 
 @dataclass(frozen=True)
 class Once:
-    """One run."""
+    """A schedule with a single run."""
 
     at: datetime
 
     def after(self, moment: datetime) -> Iterator[datetime]:
-        """Yield it, when it is still to come."""
         if self.at > moment:
             yield self.at.astimezone(UTC)
 
 
 @dataclass(frozen=True)
 class Bounded:
-    """Runs of which only those from one instant up to another count."""
+    """A schedule limited to the range from `start` (inclusive) to `end` (exclusive)."""
 
     times: "WallTimes | Once"
     start: datetime | None = None
     end: datetime | None = None
 
     def after(self, moment: datetime) -> Iterator[datetime]:
-        """Yield the runs after that, in order, in UTC."""
+        """Yield the run times after `moment`, in order, in UTC."""
         for run in self.times.after(moment):
             if self.end is not None and run >= self.end:
                 return

@@ -4,7 +4,6 @@ from croncord.domain.model import Target
 
 
 def unmatched_warning(target: Target) -> str:
-    """Return the warning, which names the target."""
     wanted = [f"the label {name}={value}" for name, value in target.labels.items()]
     if target.nodes:
         wanted.append(f"the name {' or '.join(target.nodes)}")

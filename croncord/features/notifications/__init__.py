@@ -1,1 +1,1 @@
-"""Notices on their way out of the cluster, and the signs of life that outsiders watch."""
+"""Notification delivery, alert checks and the cluster heartbeat for external monitoring."""

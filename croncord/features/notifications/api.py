@@ -1,4 +1,4 @@
-"""`/api/v1/notifications`: what was told to whom, the channels, and the cluster's own settings."""
+"""`/api/v1/notifications`: delivery history, channels and cluster-wide settings."""
 
 from aiohttp import web
 
@@ -27,10 +27,10 @@ SETTINGS = NOTIFICATIONS + "/settings"
 
 
 class NotificationQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which notices."""
+    """Filters and pagination for the delivery history."""
 
     job: str = ""
-    """Name or id."""
+    """Name or ID."""
     state: tuple[State, ...] = ()
     limit: int = 100
     cursor: str = ""
@@ -45,7 +45,6 @@ class NotificationPage(View, frozen=True, kw_only=True):
     items: list[NotificationView]
     next_cursor: str | None
     pending: int
-    """How many of those asked for wait, on all pages."""
 
 
 class ChannelList(View, frozen=True, kw_only=True):
@@ -59,7 +58,6 @@ class ChannelList(View, frozen=True, kw_only=True):
 
 
 async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
-    """GET /notifications."""
     query = call.query
     return json_answer(
         await call.services.notifications.list(
@@ -74,38 +72,32 @@ async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
 
 
 async def list_channels(call: Call[ReadQuery]) -> web.Response:
-    """GET /notifications/channels."""
     service = call.services.notifications
     items = await service.channels(call.caller, stale=bool(call.query.stale))
     return json_answer({"items": items, "reports_failures": service.reports_failures()})
 
 
 async def put_channel(call: Call[NoQuery]) -> web.Response:
-    """PUT /notifications/channels/{channel}."""
     name, fields = call.part("channel"), await call.fields()
     return json_answer(await call.services.notifications.put_channel(call.caller, name, fields))
 
 
 async def delete_channel(call: Call[NoQuery]) -> web.Response:
-    """DELETE /notifications/channels/{channel}."""
     await call.services.notifications.delete_channel(call.caller, call.part("channel"))
     return no_content()
 
 
 async def test_channel(call: Call[NoQuery]) -> web.Response:
-    """POST /notifications/channels/{channel}/test."""
     made = await call.services.notifications.test(call.caller, call.part("channel"))
     return json_answer(made, status=202)
 
 
 async def settings(call: Call[ReadQuery]) -> web.Response:
-    """GET /notifications/settings."""
     stale = bool(call.query.stale)
     return json_answer(await call.services.notifications.settings(call.caller, stale=stale))
 
 
 async def put_settings(call: Call[NoQuery]) -> web.Response:
-    """PUT /notifications/settings."""
     return json_answer(
         await call.services.notifications.put_settings(call.caller, await call.fields())
     )

@@ -1,4 +1,4 @@
-"""`croncord notification`: what was told to whom, where notices go, and what the cluster itself tells."""
+"""`croncord notification`: delivery history, notification channels and alert settings."""
 
 import argparse
 from datetime import UTC, datetime
@@ -21,7 +21,6 @@ _STATES = ("pending", "delivered", "dropped")
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `notification` and its verbs."""
     verbs = add_noun(
         nouns,
         "notification",
@@ -133,7 +132,6 @@ def _add_channels(verbs: Verbs[Any]) -> None:
 
 
 async def list_notifications(client: Client, args: argparse.Namespace) -> None:
-    """Print deliveries."""
     query = {"job": args.job, "state": args.state, "limit": str(args.limit)}
     answer = await client.get(path_of("notifications"), query)
     if args.json:
@@ -162,7 +160,6 @@ def _last_answer(notification: dict[str, Any]) -> str:
 
 
 async def list_channels(client: Client, args: argparse.Namespace) -> None:
-    """Print channels."""
     answer = await list_of_channels(client)
     if args.json:
         say_json(answer)
@@ -183,7 +180,6 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
 
 
 async def set_channel(client: Client, args: argparse.Namespace) -> None:
-    """Make a channel or replace it."""
     kind = KINDS[args.kind]
     if args.file and "url" not in (*kind.needs, *kind.takes):
         raise Invalid([FieldError("file", f"is not supported for {args.kind} channels")])
@@ -220,13 +216,11 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
 
 
 async def delete_channel(client: Client, args: argparse.Namespace) -> None:
-    """Delete a channel."""
     await client.delete(path_of("notifications", "channels", args.name))
     say(f"Deleted channel {words.cell(args.name)}.")
 
 
 async def test_channel(client: Client, args: argparse.Namespace) -> None:
-    """Send a test."""
     made = await client.post(path_of("notifications", "channels", args.name, "test"), {})
     name, attempts = words.cell(args.name), made["attempts"]
     if args.json:

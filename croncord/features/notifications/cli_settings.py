@@ -1,4 +1,4 @@
-"""`croncord notification settings`: the cluster's own settings, shown and changed."""
+"""`croncord notification settings`: show and change cluster-wide alert settings."""
 
 import argparse
 from typing import Any
@@ -19,7 +19,6 @@ _SECURITY = ("starttls", "tls", "none")
 
 
 def add_settings(verbs: Verbs[Any]) -> None:
-    """Add `settings`."""
     verb = add_verb(
         verbs,
         "settings",
@@ -81,7 +80,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         action=argparse.BooleanOptionalAction,
         help="alert the default channels when a node detects a loss of quorum",
     )
-    verb.add_argument(  # as release 0.1.0 has it
+    verb.add_argument(  # the option names of release 0.1.0
         *("--no-quorum", "--no-no-quorum"),
         dest="no_quorum",
         action="store_false",
@@ -141,7 +140,7 @@ def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
 
 
 async def settings(client: Client, args: argparse.Namespace) -> None:
-    """Change what was given, then print the settings."""
+    """Apply the given changes, if any, then print the settings."""
     path = path_of("notifications", "settings")
     shown = await client.get(path)
     changes = _changes(args)
@@ -160,7 +159,7 @@ async def settings(client: Client, args: argparse.Namespace) -> None:
 
 
 def _changes(args: argparse.Namespace) -> dict[str, Any]:
-    """Return what the options say, nested as the API has it."""
+    """Return the changes from the options, nested as in the API."""
     channels = args.channels
     smtp = {
         name: getattr(args, f"smtp_{name}")
@@ -219,7 +218,7 @@ def _given(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _merged(shown: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
-    """Return the whole settings to be sent: as they are shown, with the changes."""
+    """Return the complete request body: the current settings with the changes applied."""
     fields = {name: shown[name] for name in ("on", "channels", "no_quorum", "url")}
     heartbeat = {"every_seconds": shown["heartbeat"]["every_seconds"]}
     plain = {name: value for name, value in changes.items() if name in {*fields, "routes"}}

@@ -1,6 +1,6 @@
-"""Signs of life: the leader calls an address now and then, so that an outsider notices silence.
+"""Cluster heartbeat: the leader periodically calls a URL for external monitoring.
 
-Only a leader that a majority answers calls. So the silence means: nothing is scheduled here any more.
+Only a leader with a quorum calls it, so missing heartbeats mean that scheduling has stopped.
 """
 
 import logging
@@ -17,7 +17,7 @@ LOOK_SECONDS = 1.0
 
 
 class Heartbeat:
-    """Runs on every node and calls while its node leads."""
+    """Runs on every node, but sends heartbeats only on the leader."""
 
     def __init__(
         self, *, replica: Replica, clock: Clock, beat: Callable[[ClusterState], Awaitable[None]]
@@ -29,7 +29,7 @@ class Heartbeat:
         self._trouble = ""
 
     async def run(self) -> None:
-        """Call for ever; cancel to stop."""
+        """Send heartbeats until cancelled."""
         while True:
             state, status = self._replica.state, self._replica.status()
             settings = state.notify_rule.heartbeat
@@ -40,7 +40,7 @@ class Heartbeat:
             await self._clock.sleep(LOOK_SECONDS)
 
     async def _call(self, state: ClusterState) -> None:
-        """Call once; a failure is logged when it is news, and the next call is made in time."""
+        """Send one heartbeat without retrying, and log only if the error status changes."""
         trouble = ""
         try:
             await self._beat(state)

@@ -1,8 +1,8 @@
-"""The leader's voice: raises alarms, hands notices to their channels, confirms what was taken.
+"""Notification delivery loop. Runs on the leader, raises alerts and records each delivery.
 
-It runs beside the dispatcher and is not waited for by anything that launches. What it knows besides
-the agreed state it can forget: a new leader tries every delivery that is not confirmed, so each
-arrives at least once; one that was handed over and not confirmed arrives twice, with the same id.
+Starting runs never waits for this loop. Its in-memory state is disposable: a new leader retries
+every unconfirmed delivery, so delivery is at least once. A notification that was sent but not
+confirmed arrives twice, with the same ID.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ def alarms(
     term: int,
     by: str,
 ) -> RaiseAlarms | None:
-    """Return what is to be told of now, at most `BATCH` of each; None for nothing."""
+    """Return the command that raises the due alerts (at most `BATCH` per kind), or None."""
     late = [
         job_id
         for job_id, watch in state.watches.items()
@@ -85,14 +85,15 @@ _IN_A_ROW = 20
 _RESULTS_MAX = 200
 
 _APART_SECONDS = 1.1
-"""Between notices to a channel that said that they come too fast: chats take one a second."""
+"""Minimum interval for a channel that has rate-limited us. Chat services allow one message per
+second."""
 
 Send = Callable[[ClusterState, Channel, Delivery, Callable[[], None]], Awaitable[Receipt]]
 """Sends a notification to a channel; see `Senders.send`. Raises DeliveryError."""
 
 
 class Notifier:
-    """Runs on every node and speaks while its node leads."""
+    """Runs on every node, but sends notifications only on the leader."""
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, send: Send) -> None:
         self._by = f"node:{name}"
@@ -106,18 +107,18 @@ class Notifier:
         self._expectations = Expectations()
         self._deadlines = Deadlines()
         self._busy: dict[str, asyncio.Task[None]] = {}
-        """Channels that are being handed notices; one task each, so they come in order."""
+        """The sending task of each channel. One task per channel preserves the order."""
         self._backoff: dict[str, tuple[int, float]] = {}
-        """Channels that cannot be reached: how often, and until when they are left alone."""
+        """Unreachable channels: the failure count and the monotonic time of the next retry."""
         self._hurried: set[str] = set()
-        """Channels that notices came too fast for."""
+        """Channels that have responded with a rate limit."""
         self._results: dict[str, DeliveryResult] = {}
-        """What happened and is not agreed yet, by delivery."""
+        """Uncommitted results, by delivery ID."""
         self._sent: set[str] = set()
         """Deliveries that await confirmation and are not yet marked so in the replicated state."""
 
     async def run(self) -> None:
-        """Speak for ever; cancel to stop."""
+        """Deliver notifications until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
         unwatch = self._replica.on_status_change(lambda _: self._news.set())
         try:
@@ -138,7 +139,8 @@ class Notifier:
         try:
             wait_seconds = await self._tick(status)
         except CronCordError as error:
-            # No quorum, or an unknown outcome: the deliveries stay agreed, the next round goes on.
+            # No quorum, or an unknown outcome. The deliveries remain in the replicated state, and
+            # the next round retries.
             log.warning(
                 "could not record notification deliveries: %s",
                 error,
@@ -148,7 +150,7 @@ class Notifier:
         await self._pause(wait_seconds)
 
     async def _tick(self, status: ReplicaStatus) -> float:
-        """Do everything that can be done now; returns seconds until the next look."""
+        """Do all work that is due, and return the seconds until the next check."""
         if self._term != status.term:
             await self._forget()
             await self._replica.barrier()
@@ -176,7 +178,7 @@ class Notifier:
             )
 
     async def _record(self) -> None:
-        """Have agreed what became of deliveries; kept until it is."""
+        """Commit the delivery results. Each is kept in memory until it is committed."""
         while self._results or self._sent:
             sent = tuple(sorted(self._sent))
             batch = dict(list(self._results.items())[:_RESULTS_MAX])
@@ -199,7 +201,10 @@ class Notifier:
             raise NoLeader(outcome.refusal.message)
 
     def _dispatch(self) -> float:
-        """Start a task for each channel that something is due for; returns when to look again."""
+        """Start a task for each channel with due deliveries.
+
+        Return seconds until the next check.
+        """
         now, ticks = self._clock.now(), self._clock.monotonic()
         wait_seconds = max(0.0, self._look_at - ticks)
         due: dict[str, list[Delivery]] = {}
@@ -209,7 +214,7 @@ class Notifier:
                 continue
             left = (delivery.next_at - now).total_seconds()
             if left > LONGEST_DELAY_SECONDS:
-                left = 0.0  # by a clock that was ahead and has been set back
+                left = 0.0  # scheduled by a clock that has since been set back
             left = max(left, self._backoff.get(name, (0, ticks))[1] - ticks)
             if left > 0:
                 wait_seconds = min(wait_seconds, left)
@@ -221,7 +226,7 @@ class Notifier:
         return wait_seconds
 
     async def _serve(self, name: str, deliveries: list[Delivery]) -> None:
-        """Hand notices to one channel, in order, until it cannot be reached."""
+        """Send deliveries to one channel in order, stopping if it is unreachable."""
         try:
             for delivery in deliveries:
                 if not await self._try(name, delivery):
@@ -240,14 +245,15 @@ class Notifier:
     async def _try(self, name: str, delivery: Delivery) -> bool:
         channel = self._replica.state.channels.get(name)
         if channel is None:
-            return False  # deleted meanwhile, and its deliveries with it
+            return False  # deleted meanwhile, along with its deliveries
         receipt, failure = Receipt(), None
         try:
             receipt = await self._attempt(channel, delivery)
         except DeliveryError as error:
             receipt, failure = Receipt(refused=error.refused), error
         except Exception:
-            # A fault of ours: this delivery is noted as failed and tried again, the others go on.
+            # A bug must not block other deliveries. Record this one as failed so that it is
+            # retried.
             log.exception("internal error while sending a notification to %s", name)
             message = "internal error while sending the notification; see the daemon log"
             failure = DeliveryError(message, reached=True)
@@ -279,13 +285,14 @@ class Notifier:
         return await self._send(self._replica.state, channel, delivery, on_sent)
 
     def _note(self, delivery: Delivery, failure: DeliveryError | None, receipt: Receipt) -> None:
-        """Keep what is to be agreed on."""
+        """Queue a delivery result to be committed."""
         self._sent.discard(delivery.id)
         is_unconfirmed = failure is not None and failure.is_unconfirmed
         left = failure.left if failure else ()
         if self._replica.state.level < 2:
             if left or receipt.refused:
-                # Who is left cannot be agreed on yet. Those who have it must not get it again.
+                # Below feature level 2, the remaining recipients cannot be recorded. Skip the retry
+                # so that the others get no duplicate.
                 left, failure = (), None
             receipt = Receipt()
         self._results[delivery.id] = DeliveryResult(
@@ -302,7 +309,7 @@ class Notifier:
         self._news.set()
 
     def _may_go_on(self, name: str, failure: DeliveryError | None) -> bool:
-        """Whether a channel can be given the next notice now; else it is left alone for a while."""
+        """Return whether the channel can take the next delivery now. If not, back off."""
         if failure is None or failure.reached:
             self._backoff.pop(name, None)
             return True
@@ -318,7 +325,7 @@ class Notifier:
         return False
 
     async def _pause(self, seconds: float) -> None:
-        """Wait for news, at most that long by the clock."""
+        """Wait for a wakeup, for at most `seconds` on the injected clock."""
         waits = {
             asyncio.create_task(self._clock.sleep(seconds)),
             asyncio.create_task(self._news.wait()),
@@ -330,7 +337,7 @@ class Notifier:
                 task.cancel()
 
     async def _forget(self) -> None:
-        """Stop what is under way: it is another leader's, who will do it again if need be."""
+        """Cancel sends in progress and reset the state. The next leader retries them if needed."""
         tasks = list(self._busy.values())
         for task in tasks:
             task.cancel()

@@ -1,4 +1,4 @@
-"""Who is told what: notices and each attempt at them, channels, the cluster's own settings."""
+"""The notifications page: delivery history, channels and cluster-wide settings."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -28,25 +28,24 @@ Post = Mapping[str, Any]
 
 
 class NotificationPages:
-    """`/settings/notifications` and its forms."""
+    """Handlers for `/settings/notifications` and its forms."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._notifications = frame.services.notifications
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes."""
         return [
             web.get(HERE, self.show),
             web.post(HERE, self.set_settings),
-            web.get(f"{HERE}/channels", self.show),  # where a refused form stands
+            web.get(f"{HERE}/channels", self.show),  # reload after a rejected form
             web.post(f"{HERE}/channels", self.set_channel),
             web.post(f"{HERE}/channels/{{name}}/test", self.test_channel),
             web.post(f"{HERE}/channels/{{name}}/delete", self.delete_channel),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show what was told, and to admins everything else."""
+        """Show the delivery history, and the channels and settings that the caller may see."""
         return await self._show(request)
 
     async def _show(
@@ -94,7 +93,6 @@ class NotificationPages:
         )
 
     async def set_channel(self, request: web.Request) -> web.Response:
-        """Make a channel or replace it."""
         post = await form_of(request)
         name, kind = _text(post, "name"), _text(post, "kind")
         fields: dict[str, Any] = {"kind": kind, "make_default": "make_default" in post}
@@ -112,7 +110,6 @@ class NotificationPages:
         return see_other(f"{HERE}#channels", f"Channel {name} saved.")
 
     async def test_channel(self, request: web.Request) -> web.Response:
-        """Send a test."""
         name = request.match_info["name"]
         made = await self._notifications.test(auth.caller(request), name)
         attempts = made["attempts"]
@@ -131,7 +128,6 @@ class NotificationPages:
         return see_other(HERE, told)
 
     async def delete_channel(self, request: web.Request) -> web.Response:
-        """Delete a channel."""
         name = request.match_info["name"]
         try:
             await self._notifications.delete_channel(auth.caller(request), name)
@@ -142,7 +138,7 @@ class NotificationPages:
         return see_other(f"{HERE}#channels", f"Channel {name} deleted.")
 
     async def set_settings(self, request: web.Request) -> web.Response:
-        """Replace the cluster's own settings; what is secret stays unless it is typed."""
+        """Replace the notification settings. Secrets that are left empty stay unchanged."""
         caller, post = auth.caller(request), await form_of(request)
         try:
             await self._notifications.put_settings(caller, _settings_from(post))
@@ -152,12 +148,12 @@ class NotificationPages:
 
 
 def _custom_port(smtp: dict[str, Any]) -> object:
-    """Leave the field empty for a default port, so that the port follows the chosen encryption."""
+    """Leave the field empty for a default port, so that it follows the chosen encryption."""
     return "" if smtp["port"] == DEFAULT_SMTP_PORTS.get(smtp["security"]) else smtp["port"]
 
 
 def _as_typed(settings: dict[str, Any], post: Any) -> dict[str, Any]:
-    """Return the settings as a form that was refused has them; what is secret is typed again."""
+    """Return the settings with the input of a rejected form, except for secrets."""
     smtp = {name: _text(post, f"smtp.{name}") for name in _SMTP_TYPED}
     oauth = {name: _text(post, f"smtp.oauth.{name}") for name in _OAUTH_TYPED}
     return {
@@ -205,7 +201,7 @@ def _smtp_from(post: Post) -> dict[str, Any]:
 
 
 def _settings_from(post: Any) -> dict[str, Any]:
-    """Return the fields of the settings' form. Raises Invalid."""
+    """Convert the settings form to API fields. Raises Invalid."""
     smtp = _smtp_from(post)
     try:
         every_seconds = seconds_in(_text(post, "heartbeat.every_seconds") or "60")

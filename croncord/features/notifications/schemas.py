@@ -1,4 +1,4 @@
-"""Notifications as JSON: what goes in, what comes out. Addresses and passwords go in only."""
+"""API schemas for notifications. Secret URLs and passwords are write-only."""
 
 from typing import Annotated, Literal
 
@@ -36,17 +36,18 @@ class ChannelBody(Value, frozen=True, kw_only=True):
 
     kind: ChannelKind
     url: Url = ""
-    """Of a chat, a webhook, or a service that has another address than its usual one."""
+    """The URL of a chat or webhook channel, or an override of a service's default URL."""
     key: Annotated[str, msgspec.Meta(max_length=500)] = ""
-    """The bot's token of `telegram`, the key of `pagerduty` and `opsgenie`, the access token of `ntfy` and `alertmanager`."""
+    """The `telegram` bot token, the `pagerduty` or `opsgenie` key, or the `ntfy` or `alertmanager`
+    access token."""
     chat: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    """Of `telegram`: the id of the chat."""
+    """For `telegram`: the chat ID."""
     to: Annotated[tuple[MailAddress, ...], msgspec.Meta(max_length=50)] = ()
-    """Of `email`."""
+    """For `email`: the recipients."""
     command: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    """Of `command`: a name in the list `--notify-command` of the nodes."""
+    """For `command`: a name from the nodes' `--notify-command` list."""
     body: Annotated[str, msgspec.Meta(max_length=10_000)] = ""
-    """Of `webhook`: the JSON to send instead of the usual one, with names such as `{headline}` in it."""
+    """For `webhook`: a custom JSON body, with placeholders such as `{headline}`."""
     make_default: bool = False
     """Also add the channel to the default channels. False leaves the default channels as they are."""
 
@@ -57,20 +58,20 @@ class ChannelView(View, frozen=True, kw_only=True):
     name: str
     kind: str
     shown: str
-    """The host of its address, the mail addresses, or the name of the command."""
+    """The URL's host, the email addresses or the command name."""
     hint: str
-    """What might be better about it; empty: nothing."""
+    """Advice on improving the channel; empty if there is none."""
     to: list[str]
     command: str
     chat: str
     body: str
-    """Of a webhook with a body of one's own; for admins."""
+    """A webhook's custom body; shown only to admins."""
     is_default: bool
-    """Whether it is told of all jobs that name no channel."""
+    """Whether it receives the notifications of jobs that specify no channel."""
     jobs: list[str]
-    """Names of the jobs that name it."""
+    """Names of the jobs that use it."""
     is_readable: bool
-    """Whether this node has the key that its address was sealed with; if not, set it again."""
+    """Whether this node can decrypt its URL. If not, the URL must be set again."""
     updated_at: Time
     updated_by: str
 
@@ -96,13 +97,12 @@ class SmtpBody(Value, frozen=True, kw_only=True):
     """
 
     host: Annotated[str, msgspec.Meta(max_length=253)] = ""
-    """Empty: no mail."""
+    """Empty disables email."""
     port: Annotated[int, msgspec.Meta(ge=1, le=65535)] | msgspec.UnsetType = msgspec.UNSET
     security: Literal["starttls", "tls", "none"] = "starttls"
     sender: Annotated[str, msgspec.Meta(max_length=254)] = ""
     username: Annotated[str, msgspec.Meta(max_length=254)] = ""
     password: Annotated[str, msgspec.Meta(max_length=1000)] | None = None
-    """Never shown again; null leaves it as it is."""
     oauth: SmtpOAuthBody | None = None
 
 
@@ -114,7 +114,6 @@ class HeartbeatBody(Value, frozen=True, kw_only=True):
     """
 
     url: Url | None = None
-    """Never shown again; null leaves it as it is, empty ends it."""
     every_seconds: Annotated[int, msgspec.Meta(ge=5, le=86400)] = 60
 
 
@@ -126,15 +125,16 @@ class NotifySettingsBody(Value, frozen=True, kw_only=True):
 
     on: Kinds = USUAL_KINDS
     channels: Channels = ()
-    """Told of jobs that name no channel, and of the cluster itself."""
+    """Default channels, for cluster alerts and for jobs that specify no channel."""
     routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200)] | None = None
-    """Jobs whose notices go elsewhere; null leaves them as they are."""
+    """Routing rules that send some jobs' notifications to other channels; null keeps the current
+    rules."""
     report: ReportPlan | None = None
-    """The weekly report by mail; null leaves it as it is."""
+    """The weekly email report; null keeps the current setting."""
     no_quorum: bool = True
-    """Whether a node that sees no majority tells these channels, by itself."""
+    """Whether a node that has lost quorum notifies these channels itself."""
     url: Url = ""
-    """Where people reach the cluster, for links in notices."""
+    """The cluster's base URL, for links in notifications."""
     smtp: SmtpBody = SmtpBody()
     heartbeat: HeartbeatBody = HeartbeatBody()
 
@@ -158,7 +158,6 @@ class HeartbeatView(View, frozen=True, kw_only=True):
     """
 
     shown: str
-    """Empty: there is none."""
     every_seconds: int
 
 
@@ -172,7 +171,7 @@ class NotifySettingsView(View, frozen=True, kw_only=True):
     no_quorum: bool
     url: str
     public_url: str
-    """Where links lead if it is set, and what nodes answer to: a node's own setting."""
+    """From the node's own settings: the URL that nodes respond to. If set, links use it."""
     smtp: SmtpView
     heartbeat: HeartbeatView
     updated_at: Time | None
@@ -188,9 +187,8 @@ class DeliveryAttemptView(View, frozen=True, kw_only=True):
     at: Time
     by: str
     error: str
-    """Empty: the channel took it."""
     answer: str
-    """What the channel said when it took it."""
+    """The channel's response to a successful delivery."""
 
 
 class NotificationView(View, frozen=True, kw_only=True):
@@ -200,30 +198,28 @@ class NotificationView(View, frozen=True, kw_only=True):
     """
 
     id: str
-    """Goes with the notice; the same when it is sent a second time."""
+    """Sent with the notification, and unchanged on a retry."""
     kind: str
     job: str
     job_id: str
     run: str
-    """Id of the run that it is about; empty when it is about none."""
+    """ID of the related run; empty if there is none."""
     channel: str
     state: str
-    """`pending`, `delivered` or `dropped`."""
     text: str
     created_at: Time
     next_at: Time | None
-    """When it is tried next at the earliest; null when it is over."""
+    """Earliest time of the next attempt; null once the delivery has finished."""
     finished_at: Time | None
     awaits_confirmation: bool
     tries: int
     attempts: list[DeliveryAttemptView]
-    """The last ten."""
+    """The last ten attempts."""
     detail: str
-    """Why it was dropped, or who of several receivers refused it."""
+    """Why it was dropped, or which recipients rejected it."""
 
 
 def settings_view(settings: NotifySettings) -> NotifySettingsView:
-    """Return the settings as they are shown."""
     smtp = settings.smtp
     return NotifySettingsView.of(
         settings,
@@ -235,7 +231,6 @@ def settings_view(settings: NotifySettings) -> NotifySettingsView:
 def channel_view(
     channel: Channel, *, is_default: bool, jobs: list[str], is_readable: bool, shows_body: bool
 ) -> ChannelView:
-    """Return a channel as it is shown."""
     return ChannelView.of(
         channel,
         is_default=is_default,
@@ -276,7 +271,6 @@ def without_responses(delivery: Delivery) -> Delivery:
 
 
 def notification_view(delivery: Delivery, text: str) -> NotificationView:
-    """Return a delivery as it is shown."""
     notice = delivery.notice
     return NotificationView.of(
         delivery,

@@ -1,4 +1,4 @@
-"""Notifications: channels, the cluster's own settings, and what was told to whom."""
+"""Notification channels, cluster-wide notification settings and delivery history."""
 
 import json
 import secrets
@@ -55,7 +55,7 @@ from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, 
 State = Literal["", "pending", "delivered", "dropped"]
 
 ANSWER_SECONDS = 15.0
-"""So long a test waits for what its channel answers."""
+"""How long a test notification waits for the channel's response."""
 
 
 class Recipients(NamedTuple):
@@ -66,7 +66,7 @@ class Recipients(NamedTuple):
 
 
 class NotificationService:
-    """What people see and do of notifications."""
+    """Manages notification channels and settings, and lists deliveries."""
 
     def __init__(
         self, state_client: StateClient, vault: Vault | None, policy: SecurityPolicy
@@ -75,7 +75,7 @@ class NotificationService:
         self._state_client = state_client
         self._vault = vault
 
-    # What was told
+    # Delivery history
 
     async def list(
         self,
@@ -87,7 +87,7 @@ class NotificationService:
         cursor: str = "",
         stale: bool = False,
     ) -> Json:
-        """Return a page of deliveries, newest first: those that wait, and the last that are over."""
+        """Return a page of pending and recently finished deliveries, newest first."""
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
         job_id = find_job(agreed, caller, job).id if job else ""
@@ -118,13 +118,12 @@ class NotificationService:
     # Channels
 
     async def channels(self, caller: Caller, *, stale: bool = False) -> Rows:
-        """Return the channels by name, for those who may name them in jobs."""
+        """Return the channels, sorted by name, to callers who can edit a job."""
         caller.require_some_job("edit")
         agreed = await self._state_client.read(stale=stale)
         return await self._views(caller, *(it for _, it in sorted(agreed.channels.items())))
 
     async def put_channel(self, caller: Caller, name: str, fields: Json) -> Json:
-        """Create a channel or replace it. Raises Invalid."""
         caller.require("admin")
         _check_name(name)
         body = read_fields(ChannelBody, fields)
@@ -201,14 +200,14 @@ class NotificationService:
         return Recipients(channels_of(found, rule), kinds_of(found, rule))
 
     async def delete_channel(self, caller: Caller, name: str) -> None:
-        """Delete a channel. Raises NotFound; Conflict while a job or the settings name it."""
+        """Delete a channel. Raises NotFound, or Conflict if a job or the settings use it."""
         caller.require("admin")
         await self._state_client.propose(lambda at: DeleteChannel(at=at, by=caller.name, name=name))
 
     async def test(self, caller: Caller, name: str) -> Json:
-        """Send a notice to a channel; returns how the first try went, unless that takes long.
+        """Send a test notification and return the result of the first attempt.
 
-        Raises NotFound.
+        Returns the pending delivery after a timeout. Raises NotFound.
         """
         caller.require("admin")
         key = f"test-{secrets.token_hex(8)}"
@@ -220,7 +219,7 @@ class NotificationService:
         return shown
 
     async def _tried(self, delivery: Delivery) -> Delivery:
-        """Return the delivery once the leader has tried it, or as it is after a while."""
+        """Return the delivery after the leader's first attempt, or unchanged after a timeout."""
         clock = self._state_client.clock
         until = clock.monotonic() + ANSWER_SECONDS
         while delivery.tries == 0 and clock.monotonic() < until:
@@ -233,12 +232,11 @@ class NotificationService:
     # Settings
 
     async def settings(self, caller: Caller, *, stale: bool = False) -> Json:
-        """Return the cluster's own settings."""
         caller.require("admin")
         return _settings((await self._state_client.read(stale=stale)).notify_rule)
 
     async def put_settings(self, caller: Caller, fields: Json) -> Json:
-        """Replace the cluster's own settings; what is secret stays unless it is given."""
+        """Replace the cluster-wide settings. Omitted secrets are preserved."""
         caller.require("admin")
         body = read_fields(NotifySettingsBody, fields)
         agreed = await self._state_client.read()
@@ -335,12 +333,12 @@ def _check_name(name: str) -> None:
             "letter or digit"
         )
         raise Invalid([FieldError("name", message)]) from None
-    if name.endswith("\n"):  # which `$` lets pass
+    if name.endswith("\n"):  # `$` matches before a trailing newline
         raise Invalid([FieldError("name", "must not end with a newline")])
 
 
 def _secret_of(body: ChannelBody) -> str:
-    """Return what is sealed: of a webhook its address, as ever; of the others their key too."""
+    """Return the text to encrypt: the bare URL for a webhook, otherwise URL and key as JSON."""
     return body.url if body.kind == "webhook" else json.dumps({"url": body.url, "key": body.key})
 
 

@@ -22,7 +22,7 @@ class _Sender(msgspec.Struct):
 
 
 def smtp_errors(body: SmtpBody, old: Smtp) -> Iterator[FieldError]:
-    """Yield what is wrong with settings that replace `old`."""
+    """Yield the validation errors of settings that replace `old`."""
     if body.oauth is not None:
         yield from _oauth_errors(body, body.oauth)
     if not body.host:

@@ -1,4 +1,4 @@
-"""The parts of this package as a node runs them."""
+"""Assembles a node's notification background tasks."""
 
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
@@ -22,7 +22,7 @@ from croncord.state.state import ClusterState
 def notify_parts(
     settings: Settings, replica: Replica, clock: Clock, vault: Vault, ledger: Ledger
 ) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
-    """Yield what is to run in the background, by name."""
+    """Yield the name and coroutine of each background task."""
     name = settings.name
     sinks = Senders(
         node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy

@@ -1,6 +1,7 @@
-"""The weekly report: what ran, what failed, what took longer than the week before.
+"""Weekly report of runs, failures and jobs that became slower than the week before.
 
-The leader counts the rows of its ledger and has the text agreed on; from there it is a notice like others.
+The leader aggregates its run history and commits the text, which is then delivered like any other
+notification.
 """
 
 import logging
@@ -29,7 +30,7 @@ log = logging.getLogger(__name__)
 WEEK: Final = timedelta(days=7)
 LOOK_SECONDS: Final = 30.0
 ROWS_MAX: Final = 500_000
-"""Of each week so many of the newest runs are counted."""
+"""At most this many runs are counted per week, newest first."""
 _PAGE: Final = 300
 _LINES_MAX: Final = 40
 _LONGER: Final = 1.5
@@ -37,22 +38,22 @@ _LONGER_SECONDS: Final = 10.0
 
 
 class Tally(msgspec.Struct):
-    """What became of a job's runs in a week."""
+    """Statistics of one job's runs in a week."""
 
     runs: int = 0
     failed: int = 0
     last_failure: Run | None = None
     succeeded: int = 0
     seconds: float = 0.0
-    """Of those that succeeded, together."""
+    """Total duration of the successful runs."""
 
     @property
     def usual_seconds(self) -> float:
-        """How long a run took on average."""
+        """Mean duration of the successful runs."""
         return self.seconds / self.succeeded if self.succeeded else 0.0
 
     def add(self, row: Run) -> None:
-        """Count a row; newer ones come first."""
+        """Count a run. Runs must be added newest first."""
         self.runs += 1
         if row.state in TROUBLES:
             self.failed += 1
@@ -63,11 +64,11 @@ class Tally(msgspec.Struct):
 
 
 Week = Mapping[str, Tally]
-"""By the name of the job."""
+"""Keyed by job name."""
 
 
 def last_due(report: ReportPlan, now: datetime) -> datetime:
-    """Return when the newest report was due."""
+    """Return the most recent time at which a report was due."""
     zone = zone_info(report.timezone)
     local = now.astimezone(zone)
     back = (local.weekday() - WEEKDAYS.index(report.weekday)) % 7
@@ -140,7 +141,7 @@ def _count(number: int, what: str) -> str:
 
 
 class WeeklyReport:
-    """Runs on every node and reports while its node leads."""
+    """Runs on every node, but sends the report only on the leader."""
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
         self._by = f"node:{name}"
@@ -149,7 +150,7 @@ class WeeklyReport:
         self._ledger = ledger
 
     async def run(self) -> None:
-        """Look for ever whether a report is due; cancel to stop."""
+        """Check for a due report periodically until cancelled."""
         while True:
             try:
                 await self.look()
@@ -173,7 +174,7 @@ class WeeklyReport:
         )
 
     async def _week(self, until: datetime) -> dict[str, Tally]:
-        """Count a week's rows, a page at a time, so that nothing else waits for it."""
+        """Aggregate a week's runs one page at a time, to avoid blocking the event loop."""
         where = RunFilter(since=until - WEEK, until=until, skipped=False)
         found: dict[str, Tally] = {}
         before = ""

@@ -1,4 +1,4 @@
-"""`/api/v1/views`: filters and order of lists that the caller saved under names."""
+"""`/api/v1/views`: the caller's saved views (named filters and sort orders)."""
 
 from typing import Annotated, Literal
 
@@ -16,7 +16,7 @@ _LISTINGS = ("jobs", "runs")
 
 
 class ListQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which views."""
+    """Selects the list whose views are returned."""
 
     listing: Literal["", "jobs", "runs"] = ""
 
@@ -25,7 +25,6 @@ class ViewBody(Value, frozen=True, kw_only=True):
     """The filters and sort order of a saved view, as a query string such as `state=failed&q=backup`."""
 
     query: Annotated[str, msgspec.Meta(max_length=QUERY_CHARACTERS_MAX)]
-    """The query of the list's page or endpoint: `state=failed&q=backup`."""
 
 
 class SavedViewAnswer(View, frozen=True, kw_only=True):
@@ -43,14 +42,12 @@ class SavedViewList(View, frozen=True, kw_only=True):
 
 
 async def list_views(call: Call[ListQuery]) -> web.Response:
-    """GET /views."""
     stale = bool(call.query.stale)
     found = await call.services.views.list(call.caller, listing=call.query.listing, stale=stale)
     return json_answer({"items": found})
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
-    """PUT /views/{listing}/{view}."""
     body = await call.body(ViewBody)
     listing = _listing(call)
     return json_answer(
@@ -59,7 +56,6 @@ async def put(call: Call[NoQuery]) -> web.Response:
 
 
 async def delete(call: Call[NoQuery]) -> web.Response:
-    """DELETE /views/{listing}/{view}."""
     await call.services.views.delete(call.caller, _listing(call), call.part("view"))
     return no_content()
 

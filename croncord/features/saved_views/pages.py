@@ -1,4 +1,4 @@
-"""Saved views: names for the address of a list, shown above it; and the page where they are kept."""
+"""Saved views: named filters shown above a list, and the page that manages them."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -23,17 +23,17 @@ _PARAMETERS: Mapping[str, tuple[str, ...]] = MappingProxyType(
 
 
 class Views(NamedTuple):
-    """What a list shows about its views."""
+    """The saved views shown above a list."""
 
     saved: list[tuple[str, str, bool]]
-    """Name, address, and whether the list is that view now."""
+    """Name, URL, and whether the view is the current one."""
     save: str
-    """Where to save what the list shows now; empty when that is everything, or saved."""
+    """URL for saving the current filter. Empty if there is none or it is already saved."""
     manage: str
 
 
 async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[str, str]) -> Views:
-    """Return the caller's views of a list that shows what this query asks for."""
+    """Return the caller's saved views of a list, marking the one that matches `query`."""
     now = kept_query(listing, query.items())
     found = await frame.services.views.list(caller, listing=listing, stale=True)
     items = [(v["name"], view_path(listing, v["query"]), v["query"] == now) for v in found]
@@ -43,25 +43,23 @@ async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[st
 
 
 def kept_query(listing: str, query: Pairs) -> str:
-    """Return what of a query is the view: filters and order, not the page of the list."""
+    """Reduce a query to its filters and sort order, without pagination."""
     names = _PARAMETERS[listing]
     kept = [(name, value) for name, value in query if name in names and value]
     return urlencode(sorted(kept, key=lambda pair: names.index(pair[0])))
 
 
 def view_path(listing: str, query: str) -> str:
-    """Return the address that a view stands for."""
     return f"/{listing}?{query}" if query else f"/{listing}"
 
 
 class SavedViewPages:
-    """`/views`: save, and forget."""
+    """Handlers for `/views`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/views", self.show),
             web.post("/views", self.save),
@@ -69,12 +67,11 @@ class SavedViewPages:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Ask for the name, and list those that there are."""
+        """Show the form for naming a view, and list the existing views."""
         auth.caller(request)
         return await self._page(request, request.query)
 
     async def save(self, request: web.Request) -> web.Response:
-        """Save it and go to the list."""
         fields = await _texts(request)
         listing = _listing(fields)
         query = kept_query(listing, parse_qsl(fields.get("query", "")))
@@ -86,7 +83,6 @@ class SavedViewPages:
         return see_other(view_path(listing, query), f"View {name} saved.")
 
     async def forget(self, request: web.Request) -> web.Response:
-        """Forget it and stay."""
         fields = await _texts(request)
         listing, name = _listing(fields), fields.get("name", "")
         await self._frame.services.views.delete(auth.caller(request), listing, name)

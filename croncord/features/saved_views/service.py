@@ -1,4 +1,4 @@
-"""Saved views: everybody keeps their own, on all nodes."""
+"""Saved views: per-user list filters, replicated to all members."""
 
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import SavedView
@@ -10,13 +10,13 @@ from croncord.state.commands import DeleteView, PutView
 
 
 class SavedViewService:
-    """What people do with their views."""
+    """Manages the caller's saved views."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
 
     async def list(self, caller: Caller, *, listing: str = "", stale: bool = False) -> Rows:
-        """Return the caller's views by list and name."""
+        """Return the caller's views, sorted by list and name."""
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
         mine = agreed.views.get(caller.name, ())
@@ -33,7 +33,6 @@ class SavedViewService:
         return fields
 
     async def delete(self, caller: Caller, listing: str, name: str) -> None:
-        """Forget a view. Raises NotFound."""
         caller.require("viewer")
         view = read_fields(SavedView, {"listing": listing, "name": name})
         await self._state_client.propose(

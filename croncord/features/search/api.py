@@ -1,4 +1,4 @@
-"""`/api/v1/logs/search`: lines of output that match, over many runs."""
+"""`/api/v1/logs/search`: search in the logs of many runs."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -16,21 +16,21 @@ NDJSON = "application/x-ndjson"
 
 
 class SearchQuery(ReadQuery, frozen=True, kw_only=True):
-    """What to look for, and in which runs."""
+    """Search pattern, run filters and pagination."""
 
     q: str = ""
-    """Text that the line holds; with `regex` an expression that matches in it."""
+    """Text to find, or a regular expression if `regex` is set."""
     regex: bool = False
     job: str = ""
-    """Name or id."""
+    """Name or ID."""
     run: str = ""
     node: str = ""
-    """The node that ran it."""
+    """The node that executed the run."""
     stream: Literal["", "stdout", "stderr"] = ""
     since: datetime | None = None
-    """Nominal time, inclusive."""
+    """Scheduled time, inclusive."""
     until: datetime | None = None
-    """Nominal time, exclusive."""
+    """Scheduled time, exclusive."""
     limit: int = 100
     cursor: str = ""
 
@@ -44,14 +44,14 @@ class Hit(View, frozen=True, kw_only=True):
     node: str | None
     nominal_time: Time
     offset: int
-    """Bytes of output before it, as `GET …/log?offset=` counts them."""
+    """Byte offset of the line, as used by `GET …/log?offset=`."""
     line: int
     text: str
     """The first 500 bytes of the line."""
     before: list[str]
-    """The first 160 bytes of each of the two lines before it, oldest first; fewer at the beginning."""
+    """Up to two preceding lines, oldest first, each truncated to 160 bytes."""
     after: list[str]
-    """Likewise of the two lines after it."""
+    """Up to two following lines, truncated in the same way."""
 
 
 class Found(View, frozen=True, kw_only=True):
@@ -65,12 +65,11 @@ class Found(View, frozen=True, kw_only=True):
     next_cursor: str | None
     runs_searched: int
     runs_not_searched: int
-    """Outputs that no node could search: all that hold them are away, or their copies are damaged."""
     nodes_not_answering: list[str]
 
 
 async def search(call: Call[SearchQuery]) -> web.StreamResponse:
-    """GET /logs/search: a page of JSON, or with `Accept: application/x-ndjson` a line per hit."""
+    """Return a JSON page, or one line per hit with `Accept: application/x-ndjson`."""
     query = call.query
     hits = call.services.search.search(
         call.caller,
@@ -87,7 +86,7 @@ async def search(call: Call[SearchQuery]) -> web.StreamResponse:
         stale=bool(query.stale),
     )
     async with aclosing(hits):
-        first = await anext(hits)  # what is wrong with the query gets a proper answer
+        first = await anext(hits)  # an invalid query fails before streaming starts
         if NDJSON in call.request.headers.get("Accept", ""):
             response = web.StreamResponse(headers={"Content-Type": NDJSON})
             return await send_bytes(call.request, response, _lines(first, hits))

@@ -1,4 +1,4 @@
-"""`croncord run search`: lines in the output of many runs."""
+"""`croncord run search`: search the logs of many runs."""
 
 import argparse
 from typing import Any
@@ -16,7 +16,6 @@ _PAGE = 1000
 
 
 def add_verb_search(verbs: Verbs[Any]) -> None:
-    """Add `search`."""
     search = add_verb(
         verbs,
         "search",
@@ -49,7 +48,7 @@ def add_verb_search(verbs: Verbs[Any]) -> None:
 
 
 async def search_output(client: Client, args: argparse.Namespace) -> int:
-    """Print matching lines; the exit status is 1 when there is none, as grep has it."""
+    """Print matching lines. As with grep, the exit status is 1 if there are none."""
     query = {
         **{name: getattr(args, name) for name in ("job", "run", "node", "stream")},
         **await since_and_until(client, args),

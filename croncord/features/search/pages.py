@@ -1,7 +1,7 @@
-"""Search over the output of one run, of a job's runs, or of all; hits come while it searches.
+"""The log search page, for one run, one job or all jobs.
 
-The page is sent in parts, so it needs no script: its beginning at once, a block for each run with
-hits as soon as they are found them, and at its end what was searched and which nodes were silent.
+The page is streamed, so results appear without JavaScript: first the form, then one block per run
+with matches, and finally a summary that names any unreachable nodes.
 """
 
 from collections.abc import AsyncGenerator, Mapping
@@ -22,12 +22,12 @@ from croncord.web.stream import send_bytes
 
 SIZE = 100
 _RESULTS = "<!-- results -->"
-"""Where the template is cut: everything typed is escaped, so it stands there once."""
+"""Marker at which the page is split. User input is escaped, so it occurs only once."""
 _STREAMS = ("stdout", "stderr")
 
 
 class Scope(NamedTuple):
-    """Which outputs can be searched: a link that keeps everything else that was typed."""
+    """A link that changes the search scope and keeps the other search options."""
 
     words: str
     href: str
@@ -35,32 +35,31 @@ class Scope(NamedTuple):
 
 
 class Line(NamedTuple):
-    """A line that matches, or one around it, which has no address."""
+    """A matching line, or a context line, which has no link."""
 
     number: int
     href: str
     parts: list[str]
-    """Its text; every second part is what was looked for."""
+    """The line's text, split so that every second part is a match."""
 
 
 class LogSearch:
-    """`GET /logs`."""
+    """Handler for `GET /logs`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of this page."""
         return [web.get("/logs", self.show)]
 
     async def show(self, request: web.Request) -> web.StreamResponse:
-        """Show the form, and below it what is found, as it is found."""
+        """Show the form, and stream the results below it."""
         caller, query = auth.caller(request), request.query
         if not query.get("q"):
             return await self._page(request, caller)
         try:
             hits = self._search(caller, query, self._frame.choices(request).zone)
-            first = await anext(hits)  # what is wrong with the query gets a proper answer
+            first = await anext(hits)  # an invalid query fails before streaming starts
         except CronCordError as error:
             return await self._page(request, caller, error)
         page = await self._page(request, caller)
@@ -108,14 +107,14 @@ class LogSearch:
         )
 
     async def _scopes(self, caller: Caller, query: Mapping[str, str]) -> list[Scope]:
-        """Return this run, its job, and all, as far as the address names them."""
+        """Return the scopes that apply to the query: this run, its job, and all jobs."""
         job, run = query.get("job", "").strip(), query.get("run", "")
         scopes = [("All jobs", {"job": "", "run": ""})]
         if run:
             try:
                 job = str((await self._frame.services.runs.get(caller, run, stale=True))["job"])
             except NotFound:
-                job = ""  # the search itself says that there is no such run
+                job = ""  # the search itself reports the missing run
         if job:
             scopes.insert(0, (f"All runs of {job}", {"job": job, "run": ""}))
         if run:
@@ -135,7 +134,7 @@ class LogSearch:
         before: str,
         after: str,
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the page: its beginning, a block per attempt with hits, the summary, its end."""
+        """Yield the page: head, one block per attempt with matches, summary, tail."""
         yield before.encode()
         block: list[Json] = [first]
         found = "run" in first
@@ -148,7 +147,7 @@ class LogSearch:
                         block = []
                     block.append(hit)
         except CronCordError as error:
-            trouble = error  # the page says how far it came
+            trouble = error  # shown after the partial results
         if trouble is not None and "run" in block[0]:
             yield self._block(request, block)
         onward = block[0].get("next_cursor") if trouble is None else None
@@ -183,12 +182,12 @@ class LogSearch:
 
 
 def _problems(error: CronCordError | None) -> dict[str, str]:
-    """Return what is wrong, by field."""
+    """Return the validation errors by field."""
     return {each.field: each.message for each in error.errors} if isinstance(error, Invalid) else {}
 
 
 def _around(hit: Json) -> list[Line]:
-    """Return the lines before and after a hit."""
+    """Return a match's line with its context lines."""
     first = hit["line"] - len(hit["before"])
     texts = [*hit["before"], hit["text"], *hit["after"]]
     return [
@@ -197,7 +196,7 @@ def _around(hit: Json) -> list[Line]:
 
 
 def _parts_of(text: str, wanted: str) -> list[str]:
-    """Cut a line at what was looked for: before, it, between, it again, and so on."""
+    """Split a line into alternating non-matching and matching parts."""
     pieces = text.split(wanted) if wanted else [text]
     parts = pieces[:1]
     for piece in pieces[1:]:

@@ -1,4 +1,4 @@
-"""Search over the output of many runs, the newest first: each is searched by one node that holds it."""
+"""Log search across runs, newest first. Each log is searched on one node that stores it."""
 
 import asyncio
 import re
@@ -40,12 +40,12 @@ PATTERN_CHARACTERS_MAX: Final = 500
 BATCHES_AT_ONCE: Final = 4
 """Batches of runs that all searches of this node may have in progress."""
 PAGE_SECONDS: Final = 20.0
-"""A page that takes longer ends; its cursor goes on."""
+"""A page ends after this time and returns a cursor to continue from."""
 _CURSOR = re.compile(r"([0-9a-v]{24})\.(\d{1,5})\.(\d{1,15})")
 
 
 class _Place(msgspec.Struct, frozen=True):
-    """Where a page ended: at an offset of an attempt; attempt 0 is the end of all of the run."""
+    """Search cursor: an offset in an attempt's logs. Attempt 0 means the whole run is done."""
 
     run_id: str
     attempt: int
@@ -53,7 +53,7 @@ class _Place(msgspec.Struct, frozen=True):
 
     @property
     def before(self) -> str:
-        """The id below which the next page begins; it includes a run that is not fully searched."""
+        """Exclusive upper run ID of the next page, which includes a partly searched run."""
         return f"{self.run_id}0" if self.attempt else self.run_id
 
     def __str__(self) -> str:
@@ -61,7 +61,7 @@ class _Place(msgspec.Struct, frozen=True):
 
 
 class _Wanted(msgspec.Struct):
-    """An output to search, and the nodes still to be asked."""
+    """A log to search, and the nodes that can still be queried for it."""
 
     run: Run
     key: LogKey
@@ -69,7 +69,7 @@ class _Wanted(msgspec.Struct):
 
 
 class SearchService:
-    """Sends a search to the nodes that hold the output, and puts the answers in order."""
+    """Sends a search to the nodes that store the logs and merges the results in order."""
 
     def __init__(
         self,
@@ -107,9 +107,9 @@ class SearchService:
         cursor: str = "",
         stale: bool = False,
     ) -> AsyncGenerator[Json, None]:
-        """Yield hits, newest run first, and last a summary: `{next_cursor, runs_searched, …}`.
+        """Yield hits, newest run first, then a summary: `{next_cursor, runs_searched, …}`.
 
-        `node` is the one that ran it. Raises Invalid for a pattern or cursor that makes no sense.
+        `node` filters by the executing node. Raises Invalid for an invalid pattern or cursor.
         """
         caller.require("viewer")
         check_limit(limit)
@@ -135,7 +135,7 @@ class SearchService:
             scan = RunScan(agreed, self._ledger, caller, where, job=job, before=before)
         while True:
             async with slot():
-                await checkpoint()  # runs without logs are passed over without any waiting
+                await checkpoint()  # skipping runs without logs never yields to the event loop
                 rows = await scan.next_batch(ROWS_AT_ONCE)
             async for hit in search.through(_outputs(rows or (), place), place):
                 yield hit
@@ -147,17 +147,17 @@ class SearchService:
         yield search.summary()
 
     def holders(self, agreed: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
-        """Return the nodes to ask, the best first; those that are down are left out."""
+        """Return the nodes to query in order of preference, omitting those that are down."""
         names = dict.fromkeys((*replicas, *keepers(key.run_id, replicas, members_of(agreed))))
         up = [name for name in names if name in agreed.nodes and agreed.nodes[name].up]
         if self._name in names and self._logs.status(key) is not None:
             return [self._name, *(name for name in up if name != self._name)]
-        # Runs of one node have the same first holder: begin elsewhere, to share the work.
+        # Runs from one node share their first replica, so rotate the list to spread the load.
         turn = hash(key.run_id) % len(up) if up else 0
         return up[turn:] + up[:turn]
 
     async def ask(self, name: str, order: SearchOrder) -> SearchAnswer | None:
-        """Have a node search; None when it does not answer."""
+        """Run the search on a node. Return None if it does not respond."""
         if name == self._name:
             return await self._logs.search(order)
         node = self._state_client.state.nodes.get(name)
@@ -166,11 +166,11 @@ class SearchService:
         try:
             return await self._peers.log_search(node.http, order)
         except CronCordError:
-            return None  # the summary names it, and another holder is asked
+            return None  # the summary lists the node, and another replica is queried
 
 
 class _Search:
-    """One page of a search as it comes together."""
+    """Builds one page of search results."""
 
     def __init__(
         self,
@@ -191,11 +191,9 @@ class _Search:
 
     @property
     def is_full(self) -> bool:
-        """Whether the page has as many hits as it may."""
         return self._left == 0
 
     def summary(self) -> Json:
-        """Return what came of it."""
         return {
             "next_cursor": None if self.end is None else str(self.end),
             "runs_searched": self._searched,
@@ -206,7 +204,7 @@ class _Search:
     async def through(
         self, outputs: Iterator[tuple[Run, LogKey, Sequence[str]]], place: _Place | None
     ) -> AsyncGenerator[Json, None]:
-        """Search these outputs and yield their hits in order."""
+        """Search these logs and yield the hits in order."""
         wanted = [
             _Wanted(run, key, self._service.holders(self._agreed, key, replicas))
             for run, key, replicas in outputs
@@ -276,7 +274,7 @@ class _Search:
 def _outputs(
     rows: Sequence[Run], place: _Place | None
 ) -> Iterator[tuple[Run, LogKey, Sequence[str]]]:
-    """Yield the outputs of these runs, the last attempt first, from the place on."""
+    """Yield the logs of these runs, latest attempt first, starting at the cursor."""
     for run in rows:
         last = place.attempt if place is not None and place.run_id == run.id else run.attempt
         if last >= run.attempt and (run.log.bytes or (run.is_open and run.claimed_at)):

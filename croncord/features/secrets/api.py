@@ -1,4 +1,4 @@
-"""`/api/v1/secrets`: names and what they are for; values go in and never out."""
+"""Secret endpoints: `/api/v1/secrets`. Values are write-only."""
 
 from aiohttp import web
 
@@ -19,30 +19,26 @@ class SecretList(View, frozen=True, kw_only=True):
 
 
 class DeleteSecretQuery(Value, frozen=True, kw_only=True):
-    """How to delete."""
+    """Options for deleting a secret."""
 
     force: bool = False
-    """Also while jobs name it; their runs then fail to start."""
+    """Delete it even if jobs use it. Their runs then fail to start."""
 
 
 async def list_secrets(call: Call[NoQuery]) -> web.Response:
-    """GET /secrets."""
     return json_answer({"items": await call.services.secrets.list(call.caller)})
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
-    """PUT /secrets/{secret}."""
     name, fields = call.part("secret"), await call.fields()
     return json_answer(await call.services.secrets.put(call.caller, name, fields))
 
 
 async def reseal(call: Call[NoQuery]) -> web.Response:
-    """POST /secrets:reseal."""
     return json_answer(await call.services.secrets.reseal(call.caller))
 
 
 async def delete(call: Call[DeleteSecretQuery]) -> web.Response:
-    """DELETE /secrets/{secret}."""
     await call.services.secrets.delete(call.caller, call.part("secret"), force=call.query.force)
     return no_content()
 

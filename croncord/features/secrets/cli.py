@@ -1,4 +1,4 @@
-"""`croncord secret`: values that jobs are given and nobody is shown."""
+"""`croncord secret`: manage encrypted secrets for jobs."""
 
 import argparse
 import getpass
@@ -16,7 +16,6 @@ from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `secret` and its verbs."""
     verbs = add_noun(
         nouns, "secret", "manage encrypted secrets, which jobs receive as environment variables"
     )
@@ -84,7 +83,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def set_secret(client: Client, args: argparse.Namespace) -> None:
-    """Set a secret."""
     body: dict[str, Any] = {"value": read_value(args.file)}
     body |= {"tags": args.tags} if args.tags else {}
     body |= {"all_jobs": True} if args.all_jobs else {}
@@ -96,9 +94,9 @@ async def set_secret(client: Client, args: argparse.Namespace) -> None:
 
 
 def read_value(source: str | None, prompt: str = "Value: ") -> str:
-    """Return the value: from a file, from standard input for `-`, or typed without an echo.
+    """Read a value from a file, from standard input for `-`, or from a hidden prompt.
 
-    It is never taken from the command line, which others on the machine can read. Raises Invalid.
+    It is never taken from the command line, which other users can read. Raises Invalid.
     """
     if source is None and sys.stdin.isatty():
         return getpass.getpass(prompt)
@@ -108,7 +106,6 @@ def read_value(source: str | None, prompt: str = "Value: ") -> str:
 
 
 async def list_secrets(client: Client, args: argparse.Namespace) -> None:
-    """Print the names of secrets."""
     answer = await client.get(path_of("secrets"))
     if args.json:
         say_json(answer)
@@ -134,7 +131,7 @@ def _whom(secret: dict[str, Any]) -> str:
 
 
 async def reseal(client: Client, args: argparse.Namespace) -> int:
-    """Seal everything anew; returns 1 when something could not be opened."""
+    """Re-encrypt all secrets. Return 1 if a secret or worker key could not be decrypted."""
     report = await client.post("/api/v1/secrets:reseal", {})
     lost, locked_out = report["unreadable"], report.get("unreadable_workers", [])
     if args.json:
@@ -157,7 +154,6 @@ async def reseal(client: Client, args: argparse.Namespace) -> int:
 
 
 async def delete_secret(client: Client, args: argparse.Namespace) -> None:
-    """Delete a secret."""
     query = {"force": "true"} if args.force else None
     await client.delete(path_of("secrets", args.name), query)
     say(f"Deleted secret {words.cell(args.name)}.")

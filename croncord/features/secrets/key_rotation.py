@@ -1,4 +1,4 @@
-"""Sealing again, with the cluster secret that is used now, what was sealed with the one before."""
+"""Re-encryption of stored secrets after a rotation of the cluster secret."""
 
 import logging
 from collections.abc import Iterable, Iterator
@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 CHECK_SECONDS = 1.0
 _BATCH_BYTES = 256 * 1024
-"""About how much is agreed on at once."""
+"""Approximate size of one commit."""
 
 
 class ResealReport(View, frozen=True, kw_only=True):
@@ -31,15 +31,13 @@ class ResealReport(View, frozen=True, kw_only=True):
 
     resealed: int
     current: int
-    """Sealed with the present secret already."""
     unreadable: list[str]
-    """Sealed with a secret that the asked node does not have; they have to be set again."""
     resealed_worker_keys: int
     unreadable_workers: list[str]
 
 
 async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller) -> ResealReport:
-    """Seal everything with the secret that the asked node uses. Raises NotReady."""
+    """Re-encrypt everything with this node's current cluster secret. Raises NotReady."""
     caller.require("admin")
     if vault is None:
         raise NotReady("this node has no encryption key, so it cannot re-encrypt secrets")

@@ -1,4 +1,4 @@
-"""Secrets: set, listed by name, given to runs, never shown."""
+"""Secret management. Values are passed to runs and never returned by the API."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -23,7 +23,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.access_commands import DeleteSecret, PutSecret
 
 CHARACTERS_MIN = 4
-"""Shorter ones cannot be masked in output: they would be found everywhere."""
+"""Shorter values would match too often to be masked in logs."""
 CHARACTERS_MAX = 32_768
 
 
@@ -37,9 +37,8 @@ class SecretBody(Value, frozen=True, kw_only=True):
 
     value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
     tags: Tags = ()
-    """Only for jobs with one of these. None: as it was before; a new secret is for all jobs."""
+    """Restricts the secret to jobs with one of these tags. If empty, existing tags are kept."""
     all_jobs: bool = False
-    """Ends the limit to tags."""
 
 
 class SecretView(View, frozen=True, kw_only=True):
@@ -47,33 +46,33 @@ class SecretView(View, frozen=True, kw_only=True):
 
     name: str
     tags: list[str]
-    """Those whose jobs the caller sees."""
+    """Only the tags whose jobs the caller can see."""
     jobs: list[str]
-    """Names of the jobs that are given it."""
+    """Names of the jobs that use the secret."""
     is_readable: bool
-    """Whether this node has the key it was sealed with; if not, it has to be set again."""
+    """Whether this node has the key to decrypt it. If not, the secret must be set again."""
     updated_at: Time
     updated_by: str
 
 
 class SecretService:
-    """What people do with secrets."""
+    """Lists, sets, deletes and re-encrypts secrets."""
 
     def __init__(self, state_client: StateClient, vault: Vault | None) -> None:
         self._state_client = state_client
         self._vault = vault
 
     async def list(self, caller: Caller) -> Rows:
-        """Return the secrets by name, without their values: those that the caller's jobs may use."""
+        """Return the metadata of the secrets that the caller's jobs may use, sorted by name."""
         caller.require_some_job("edit")
         agreed = await self._state_client.read()
         usable = [it for _, it in sorted(agreed.secrets.items()) if may_use_secret(caller, it)]
         return await self._views(caller, *usable)
 
     async def put(self, caller: Caller, name: str, fields: Json) -> Json:
-        """Set a secret, or replace its value. Runs that are under way keep the old one.
+        """Create a secret or replace its value.
 
-        Who may have it changes only when that is said.
+        Runs that have started keep the old value. Tags change only if the request specifies them.
         """
         caller.require("admin")
         if self._vault is None:
@@ -104,14 +103,14 @@ class SecretService:
         return (await self._views(caller, secret))[0]
 
     async def delete(self, caller: Caller, name: str, *, force: bool = False) -> None:
-        """Delete a secret. Raises NotFound; Conflict while a job names it, unless forced."""
+        """Delete a secret. Raises NotFound, or Conflict if a job uses it and `force` is false."""
         caller.require("admin")
         await self._state_client.propose(
             lambda at: DeleteSecret(at=at, by=caller.name, name=name, force=force)
         )
 
     async def reseal(self, caller: Caller) -> ResealReport:
-        """Seal everything with the cluster secret that this node uses now. Raises NotReady."""
+        """Re-encrypt all values with this node's current cluster secret. Raises NotReady."""
         return await reseal(self._state_client, self._vault, caller)
 
     async def keep_worker_keys_current(self) -> None:

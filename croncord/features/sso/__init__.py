@@ -1,1 +1,1 @@
-"""OpenID Connect: people sign in with the word of their company's provider."""
+"""Single sign-on (SSO) with OpenID Connect (OIDC)."""

@@ -1,4 +1,4 @@
-"""From what a provider says about somebody to who that is here and what they may. Pure."""
+"""Maps OIDC claims to a user and their permissions (pure functions)."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,14 +13,14 @@ _NAME_CLAIMS = ("preferred_username", "email")
 
 
 def is_complete(claims: Mapping[str, Any], settings: Settings) -> bool:
-    """Whether the claims tell all that `person_from` looks for."""
+    """Check whether all claims that `person_from` needs are present."""
     names = (settings.oidc_name_claim,) if settings.oidc_name_claim else _NAME_CLAIMS
     has_groups = not settings.oidc_group or settings.oidc_groups_claim in claims
     return has_groups and any(name in claims for name in names)
 
 
 def person_from(claims: Mapping[str, Any], settings: Settings) -> Person:
-    """Return who that is. Raises Forbidden for who has no name, or no group that may do anything."""
+    """Return the user. Raises Forbidden if there is no valid name or no role."""
     name = _name(claims, settings.oidc_name_claim)
     told = claims.get(settings.oidc_groups_claim, ())
     groups = [told] if isinstance(told, str) else told if isinstance(told, list) else []

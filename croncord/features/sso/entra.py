@@ -1,6 +1,7 @@
-"""Microsoft Entra ID: who is in more than 200 groups has none of them in the token.
+"""Group lookup for the Microsoft Entra ID "groups overage claim".
 
-In their place it says that there are more, and Microsoft Graph tells them ("groups overage claim").
+If a user is in more than 200 groups, the token lists none, and they must be fetched from Microsoft
+Graph.
 """
 
 from collections.abc import Mapping
@@ -22,7 +23,7 @@ class _Memberships(msgspec.Struct):
 
 
 def has_too_many_groups(claims: Mapping[str, Any], groups_claim: str) -> bool:
-    """Whether the claims say that the groups did not fit."""
+    """Check whether the claims indicate a groups overage."""
     elsewhere = claims.get("_claim_names")
     return groups_claim not in claims and (
         bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and groups_claim in elsewhere)
@@ -30,9 +31,9 @@ def has_too_many_groups(claims: Mapping[str, Any], groups_claim: str) -> bool:
 
 
 async def all_groups(graph: str, access_token: str) -> list[str]:
-    """Return the ids of all groups of who signed in, also those that hold one of theirs.
+    """Return the IDs of all of the user's groups, including transitive memberships.
 
-    Raises ProviderFailed: what somebody may cannot be told without.
+    Raises ProviderFailed, because permissions cannot be determined without them.
     """
     why = "you are in more groups than the identity provider can list in a token"
     if not graph:

@@ -1,4 +1,4 @@
-"""Whether what a provider signed is what it says: by the provider, for us, just now."""
+"""ID token validation: signature, issuer, audience, expiry and nonce."""
 
 import hmac
 from collections.abc import Iterable, Sequence
@@ -12,21 +12,24 @@ ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
-"""Only those whose keys are a pair: what checks a signature must not be able to make one."""
+"""Asymmetric algorithms only, so that a verification key cannot create signatures."""
 LEEWAY_SECONDS: Final = 60
-"""The clocks of provider and node may be so far apart."""
+"""Allowed clock skew between the provider and the node."""
 Key = dict[str, Any]
 _REQUIRED: Final = ("iss", "sub", "aud", "exp", "iat", "nonce")
 _ALSO_CALLED: Final = {"https://accounts.google.com": "accounts.google.com"}
-"""What Google may write in a token in place of its issuer, as its reference says."""
+"""Alternative issuer value that Google documents for its tokens."""
 
 
 def read_id_token(
     token: str, keys: Iterable[Key], *, issuer: str, client_id: str, nonce: str
 ) -> dict[str, Any]:
-    """Return the claims; `keys` are those that the provider shows. Raises Unauthenticated."""
+    """Validate an ID token with the provider's keys and return its claims.
+
+    Raises Unauthenticated.
+    """
     claims = read_signed(token, keys, issuer=issuer, client_id=client_id, required=_REQUIRED)
-    # Who else may read the token could have had it made: then it must say that it was for us.
+    # With several audiences, another client could have requested the token, so `azp` is required.
     others = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
     if claims.get("azp", None if others else client_id) != client_id:
         raise _untrusted(
@@ -47,7 +50,10 @@ def read_signed(
     client_id: str,
     required: Sequence[str] = ("iss", "sub", "aud"),
 ) -> dict[str, Any]:
-    """Return the claims of what the provider signed for this client. Raises Unauthenticated."""
+    """Verify a JWT that the provider signed for this client and return its claims.
+
+    Raises Unauthenticated.
+    """
     try:
         claims: dict[str, Any] = jwt.decode(
             token,

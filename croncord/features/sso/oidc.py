@@ -1,4 +1,4 @@
-"""An OpenID Connect provider: authorization code flow with PKCE, found by its own description."""
+"""OpenID Connect client: authorization code flow with PKCE, configured through discovery."""
 
 import base64
 import hashlib
@@ -17,11 +17,12 @@ from croncord.features.sso.id_token import Key, read_id_token, read_signed
 from croncord.features.sso.requests import ask, require_private
 
 DESCRIPTION_SECONDS: Final = 300.0
-"""So long it is not asked for again: strangers who ask to sign in are no burden to the provider."""
+"""Cache time of the discovery document, so that anonymous sign-in requests put no load on the
+provider."""
 
 
 class _Description(msgspec.Struct):
-    """What a provider says about itself (OpenID Connect Discovery, 3)."""
+    """Provider metadata (OpenID Connect Discovery, 3)."""
 
     issuer: str
     authorization_endpoint: str
@@ -30,18 +31,18 @@ class _Description(msgspec.Struct):
     userinfo_endpoint: str = ""
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
     msgraph_host: str = ""
-    """Where Microsoft Entra ID has Microsoft Graph; each national cloud has its own."""
+    """The Microsoft Graph host from Entra ID. Each national cloud has its own."""
 
     @property
     def graph(self) -> str:
-        """The address of Microsoft Graph, empty where there is none."""
+        """The Microsoft Graph URL, or empty if there is none."""
         scheme = urlsplit(self.token_endpoint).scheme
         return f"{scheme}://{self.msgraph_host}" if self.msgraph_host else ""
 
 
 class _KeySet(msgspec.Struct):
     keys: list[Key] = []
-    """Authentik shows none while no signing key is chosen."""
+    """Authentik publishes no keys until a signing key is selected."""
 
 
 class _Tokens(msgspec.Struct):
@@ -50,10 +51,10 @@ class _Tokens(msgspec.Struct):
 
 
 class OidcProvider:
-    """Signs people in for `croncord.domain.auth.identity_provider.IdentityProvider`."""
+    """Implements `croncord.domain.auth.identity_provider.IdentityProvider`."""
 
     def __init__(self, settings: Settings, clock: Clock) -> None:
-        """Take the settings `oidc_…`. Raises ConfigError when the client's secret cannot be read."""
+        """Read the `oidc_*` settings. Raises ConfigError if the client secret is unreadable."""
         self._settings = settings
         self._clock = clock
         path = settings.oidc_client_secret_file
@@ -62,11 +63,11 @@ class OidcProvider:
 
     @property
     def name(self) -> str:
-        """What people call it."""
+        """The provider's display name."""
         return self._settings.oidc_name or urlsplit(self._settings.oidc_issuer).hostname or ""
 
     async def address(self, auth_request: AuthRequest) -> str:
-        """Return where to send the browser. Raises ProviderFailed."""
+        """Return the authorization URL to redirect the browser to. Raises ProviderFailed."""
         described = await self._describe()
         digest = hashlib.sha256(auth_request.verifier.encode()).digest()
         return str(
@@ -83,10 +84,13 @@ class OidcProvider:
         )
 
     async def person(self, auth_request: AuthRequest, code: str) -> Person:
-        """Return whom the code stands for. Raises ProviderFailed, Unauthenticated, Forbidden."""
+        """Exchange the authorization code and return the user.
+
+        Raises ProviderFailed, Unauthenticated, Forbidden.
+        """
         described = await self._describe()
         tokens = await self._exchange(described, auth_request, code)
-        # Asked for each time, so that keys which the provider takes away count no more.
+        # Fetched on every sign-in, so that revoked keys are rejected immediately.
         keys = (await ask(described.jwks_uri)).read(_KeySet).keys
         claims = read_id_token(
             tokens.id_token,
@@ -134,7 +138,7 @@ class OidcProvider:
         elif "client_secret_post" in ways and "client_secret_basic" not in ways:
             form |= {"client_id": client_id, "client_secret": self._secret}
         else:
-            # RFC 6749, 2.3.1: both are form-encoded before they are put together.
+            # RFC 6749, 2.3.1: both are form-encoded before they are joined.
             pair = f"{quote_plus(client_id)}:{quote_plus(self._secret)}"
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
         return (await ask(described.token_endpoint, form=form, headers=headers)).read(_Tokens)
@@ -146,10 +150,10 @@ class OidcProvider:
         claims: dict[str, Any],
         keys: list[Key],
     ) -> dict[str, Any]:
-        """Add what is told beside the token; nothing of it when it is about somebody else."""
+        """Add the claims from the UserInfo endpoint, unless they are for a different subject."""
         bearer = {"Authorization": f"Bearer {tokens.access_token}"}
         answer = await ask(described.userinfo_endpoint, headers=bearer)
-        if answer.media == "application/jwt":  # OpenID Connect Core, 5.3.2: some sign it
+        if answer.media == "application/jwt":  # a signed response (OpenID Connect Core, 5.3.2)
             settings = self._settings
             told = read_signed(
                 answer.body.decode(errors="replace"),

@@ -1,4 +1,4 @@
-"""Signing in with the company's identity provider: a link there, and the way back."""
+"""Single sign-on (SSO) with OIDC: the redirect to the identity provider and the callback."""
 
 from typing import Final
 
@@ -16,18 +16,16 @@ CALLBACK: Final = "/login/oidc/callback"
 
 
 class ProviderDoor:
-    """`/login/oidc` and where the provider sends the browser back to."""
+    """Handlers for `/login/oidc` and its callback."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._sign_in = frame.services.provider_sign_in
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of these pages."""
         return [web.get("/login/oidc", self.leave), web.get(CALLBACK, self.come_back)]
 
     async def leave(self, request: web.Request) -> web.Response:
-        """Send the browser to the provider."""
         next_path = local_path(request.query.get("next", ""))
         try:
             url, cookie = await self._sign_in.begin(_return_to(request), next_path)
@@ -40,13 +38,13 @@ class ProviderDoor:
             max_age=ERRAND_SECONDS,
             path="/",
             httponly=True,
-            samesite="Lax",  # it must come along when the provider sends the browser back
+            samesite="Lax",  # must be sent on the redirect from the provider
             secure=visit_of(request).is_https,
         )
         return response
 
     async def come_back(self, request: web.Request) -> web.Response:
-        """Begin a session, or say why not; the request is over either way."""
+        """Start a session or show the error. The sign-in cookie is deleted in both cases."""
         cookie = request.cookies.get(_cookie_name(request), "")
         next_path = self._sign_in.next_path(cookie)
         try:
@@ -58,8 +56,8 @@ class ProviderDoor:
                 self._frame, request, error=error, typed={"next": next_path}
             )
         else:
-            # A redirect would be part of the way from the provider, on which browsers hold back the
-            # session's cookie. A page of ours that goes on by itself is not.
+            # A redirect would continue the cross-site navigation, in which browsers withhold the
+            # session cookie. A page of ours that forwards by itself starts a new one.
             context = {"next": next_path, "title": "You are signed in"}
             response = await self._frame.page(request, "go_on.html", context)
             auth.begin_session(request, response, session)
@@ -68,7 +66,7 @@ class ProviderDoor:
 
 
 def _return_to(request: web.Request) -> str:
-    """Return the address under which this browser sees this node: that is where its cookies are."""
+    """Return the callback URL on the browser's current origin, which has its cookies."""
     return f"{visit_of(request).url}{CALLBACK}"
 
 

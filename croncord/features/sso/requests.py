@@ -17,14 +17,14 @@ T = TypeVar("T")
 
 
 class Answer(NamedTuple):
-    """What came back with status 200."""
+    """A response with status 200."""
 
     host: str
     media: str
     body: bytes
 
     def read(self, kind: type[T]) -> T:
-        """Return its JSON. Raises ProviderFailed."""
+        """Decode the JSON body. Raises ProviderFailed."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except msgspec.MsgspecError as error:
@@ -32,14 +32,14 @@ class Answer(NamedTuple):
 
 
 class _Refusal(msgspec.Struct):
-    """How a provider says no (RFC 6749, 5.2)."""
+    """An OAuth error response (RFC 6749, 5.2)."""
 
     error: str = ""
     error_description: str = ""
 
 
 def require_private(url: str) -> None:
-    """Raise ProviderFailed for an address on whose way somebody could listen."""
+    """Raise ProviderFailed unless the URL uses HTTPS or a loopback address."""
     if not is_private_way(url):
         raise ProviderFailed(
             f"the identity provider uses the endpoint {url[:200]!r}, which is not an HTTPS URL"
@@ -53,7 +53,7 @@ async def ask(
     json: Any = None,
     headers: Mapping[str, str] | None = None,
 ) -> Answer:
-    """GET the address, or POST the form or the JSON to it. Raises ProviderFailed."""
+    """GET the URL, or POST `form` or `json` to it. Raises ProviderFailed."""
     require_private(url)
     host = urlsplit(url).hostname or ""
     all_headers = {"Accept": "application/json", **(headers or {})}

@@ -1,7 +1,7 @@
-"""Signing in with the word of an identity provider: out to it, and back with a code.
+"""Single sign-on (SSO): the redirect to the identity provider and the callback with a code.
 
-Nothing is kept here between the two. The browser brings the auth_request back in a signed cookie, so any
-node may end what another one began, and an answer that was meant for another browser is refused.
+The flow is stateless. The browser holds the authorization request in a signed cookie, so any node
+can handle the callback, and a callback meant for another browser is rejected.
 """
 
 import hmac
@@ -23,32 +23,32 @@ from croncord.service.state_client import StateClient
 
 ERRAND_SECONDS: Final = 600
 NEXT_BYTES_MAX: Final = 2000
-"""Browsers drop a cookie of more than four kilobytes, and this becomes longer on the way there."""
+"""Browsers drop cookies over 4 KB, and encoding makes the path longer."""
 _PURPOSE: Final = "auth_request"
 _ERROR: Final = re.compile(r"[a-z_]{1,50}")
-"""What a provider may say on our page: anybody can write a link with an answer of theirs."""
+"""The error codes that may be displayed. Anyone can craft a callback URL with arbitrary text."""
 
 _log = logging.getLogger(__name__)
 
 
 class _Begun(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the browser keeps of an auth_request; its secrets are made from the id, with the key."""
+    """The cookie of an authorization request. Its secrets are derived from `id` and the key."""
 
     id: str
     next: str
     expires: int
-    """Seconds since 1970."""
+    """Unix seconds."""
 
 
 class Departure(NamedTuple):
-    """Where the browser goes, and what it is to bring back."""
+    """The redirect URL, and the cookie that the browser must send with the callback."""
 
     url: str
     cookie: str
 
 
 class ProviderSignIn:
-    """Lets people in whom the identity provider knows, if there is one."""
+    """Signs users in through the identity provider, if one is configured."""
 
     def __init__(
         self, state_client: StateClient, access: AccessService, provider: IdentityProvider | None
@@ -60,11 +60,11 @@ class ProviderSignIn:
 
     @property
     def name(self) -> str:
-        """What people call the provider; empty when there is none."""
+        """The provider's display name; empty without a provider."""
         return self._provider.name if self._provider else ""
 
     async def begin(self, return_to: str, next_path: str) -> Departure:
-        """Begin an auth_request that ends on the page `next_path`. Raises NotFound, ProviderFailed."""
+        """Start a sign-in that returns to `next_path`. Raises NotFound, ProviderFailed."""
         provider, key = self._present()
         expires = int(self._state_client.now().timestamp()) + ERRAND_SECONDS
         kept = next_path if len(next_path.encode()) <= NEXT_BYTES_MAX else "/"
@@ -73,17 +73,17 @@ class ProviderSignIn:
         return Departure(url, sign(begun, key, _PURPOSE))
 
     def next_path(self, cookie: str) -> str:
-        """Return where an auth_request was to end; empty when it is none of ours, or too old."""
+        """Return the page to open after sign-in; empty if the cookie is invalid or expired."""
         begun = self._read(cookie)
         return begun.next if begun else ""
 
     async def end(
         self, cookie: str, answer: Mapping[str, str], return_to: str, address: str
     ) -> tuple[Caller, str]:
-        """Sign in whom the answer stands for; returns who it is and the session cookie's value.
+        """Handle the provider's callback. Return the caller and the session cookie value.
 
-        Raises what `IdentityProvider.person` and `AccessService.admit` do; Unauthenticated when the
-        auth_request was not begun in this browser; Throttled after several wrong answers.
+        Raises the errors of `IdentityProvider.person` and `AccessService.admit`, Unauthenticated if
+        the sign-in was not started in this browser, and Throttled after several failures.
         """
         provider, key = self._present()
         if not answer.get("code"):

@@ -1,4 +1,4 @@
-"""Managing webhooks and ping URLs (`/api/v1/jobs/{job}/addresses`), and the webhook URLs themselves."""
+"""Endpoints that manage webhooks and ping URLs, and the webhook URLs themselves."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -35,7 +35,7 @@ from croncord.web.forms import (
 from croncord.web.request_origin import site_of
 
 _FORM: Final = re.compile(rb"\w+=[^\s&]*(&\w+=[^\s&]*)*", re.ASCII)
-"""A form as it is sent. A file has line ends."""
+"""Matches a URL-encoded form. Unlike a typical file, a form has no line breaks."""
 
 
 class JobAddressList(View, frozen=True, kw_only=True):
@@ -52,7 +52,6 @@ class NewJobAddressAnswer(JobAddressView, frozen=True, kw_only=True):
     """
 
     url: str
-    """The secret address. It is in this answer only."""
     secret: str
 
 
@@ -69,7 +68,7 @@ class ResultQuery(WaitQuery, frozen=True, kw_only=True):
     workflow: bool = False
     """Report and wait for the job's downstream jobs too."""
     require_success: bool = False
-    """Respond with 424 after an unsuccessful end, and with 504 before the end."""
+    """Respond with 424 if the run did not succeed, and with 504 if it is still active."""
 
 
 class StartBody(Value, frozen=True, kw_only=True):
@@ -81,17 +80,15 @@ class StartBody(Value, frozen=True, kw_only=True):
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Variables for this run only."""
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
-    """Answers to what the job asks for, by name; the others have their defaults."""
+    """Parameter values by name. Omitted parameters use their defaults."""
     idempotency_key: str = ""
 
 
 async def list_addresses(call: Call[NoQuery]) -> web.Response:
-    """GET /jobs/{job}/addresses."""
     return json_answer({"items": await call.services.addresses.list(call.caller, call.part("job"))})
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs/{job}/addresses."""
     made = await call.services.addresses.create(
         call.caller, call.part("job"), await call.fields(), site_of(call.request)
     )
@@ -99,13 +96,11 @@ async def create(call: Call[NoQuery]) -> web.Response:
 
 
 async def withdraw(call: Call[NoQuery]) -> web.Response:
-    """DELETE /jobs/{job}/addresses/{address}."""
     await call.services.addresses.withdraw(call.caller, call.part("job"), call.part("address"))
     return no_content()
 
 
 async def start(call: Call[ResultQuery]) -> web.Response:
-    """POST /start/{job_id}/{key}."""
     addresses, remote = call.services.addresses, auth.address_of(call.request)
     webhook = await addresses.webhook(call.part("job_id"), call.part("key"), remote)
     hook = webhook.address.repository
@@ -141,7 +136,6 @@ async def _start_generic(call: Call[ResultQuery], webhook: Webhook) -> Started:
 
 
 async def look_again(call: Call[ResultQuery]) -> web.Response:
-    """GET /started/{job_id}/{run_id}/{proof}."""
     return await _outcome(call, Started(call.part("run_id"), call.part("proof")))
 
 
@@ -170,7 +164,7 @@ def _status(outcome: RunOutcome, query: ResultQuery) -> HTTPStatus:
 
 
 async def _wanted(call: Call[ResultQuery], asked: Sequence[Parameter]) -> tuple[StartBody, Files]:
-    """Return what the body says: JSON, a form whose fields are the values and files, or a file."""
+    """Parse the body of a webhook request: JSON, a form, or a single input file."""
     request = call.request
     names = [it.name for it in asked if it.kind == "file"]
     if request.content_type == MULTIPART:
@@ -188,7 +182,7 @@ async def _wanted(call: Call[ResultQuery], asked: Sequence[Parameter]) -> tuple[
 
 
 async def _form_or_file(request: web.Request, names: Sequence[str]) -> tuple[StartBody, Files]:
-    """Return the values of a form, or the file that the body is: `curl` calls either a form."""
+    """Parse a body that is a form or a raw file. `curl` sends both with the form content type."""
     file, size = await store(request, partial(request.content.read, 2**16))
     if size <= request.client_max_size:
         file.seek(0)

@@ -1,4 +1,4 @@
-"""`croncord webhook`: secret addresses that start a job or take reports of it."""
+"""`croncord webhook`: manage webhooks that start jobs, and ping URLs of external jobs."""
 
 import argparse
 from datetime import UTC, datetime
@@ -16,7 +16,6 @@ _TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab we
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `webhook` and its verbs."""
     verbs = add_noun(
         nouns,
         "webhook",
@@ -96,7 +95,9 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
         "branches": args.branch,
         "respect_pauses": args.respect_pauses,
     }
-    given = {name: value for name, value in options.items() if value}  # older nodes know none
+    given = {
+        name: value for name, value in options.items() if value
+    }  # older nodes reject these fields
     made = await client.post(
         path_of("jobs", args.job, "addresses"), {"name": args.name, "purpose": purpose} | given
     )
@@ -118,7 +119,7 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
 
 
 async def list_addresses(client: Client, args: argparse.Namespace) -> None:
-    """Print what is known of the addresses, which is not the addresses themselves."""
+    """List a job's webhooks and ping URLs. The secret URLs themselves are not available."""
     found = await client.get(path_of("jobs", args.job, "addresses"))
     if args.json:
         say_json(found)
@@ -160,7 +161,6 @@ def _options(address: dict[str, Any]) -> str:
 
 
 async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
-    """Withdraw an address by its name or its id."""
     path = path_of("jobs", args.job, "addresses")
     items = (await client.get(path))["items"]
     found = next((it for it in items if args.address_ref in (it["name"], it["id"])), None)

@@ -15,14 +15,13 @@ _FIELDS = ("name", "purpose", "events", "branches", "respect_pauses")
 
 
 class JobAddressesPage:
-    """`/jobs/{job}/addresses` and what can be done there."""
+    """Handlers for `/jobs/{job}/addresses` and its actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._addresses = frame.services.addresses
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         page = "/jobs/{job}/addresses"
         return [
             web.get(page, self.show),
@@ -31,11 +30,10 @@ class JobAddressesPage:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """List them."""
         return await self._page(request)
 
     async def create(self, request: web.Request) -> web.Response:
-        """Make one and show it, this once."""
+        """Create a webhook or ping URL and show it, once only."""
         caller, ref = auth.caller(request), request.match_info["job"]
         post = await form_of(request)
         typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
@@ -46,7 +44,6 @@ class JobAddressesPage:
         return await self._page(request, made=made)
 
     async def withdraw(self, request: web.Request) -> web.Response:
-        """Make one worthless."""
         caller, ref = auth.caller(request), request.match_info["job"]
         job = await self._frame.services.jobs.get(caller, ref)
         await self._addresses.withdraw(caller, ref, request.match_info["address"])

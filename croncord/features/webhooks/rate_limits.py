@@ -17,7 +17,7 @@ _log = logging.getLogger(__name__)
 
 
 class AddressLimits:
-    """Admits a minute's worth of requests at once, and reports when it rejects one."""
+    """Rate limiter that allows a burst of one minute's requests and reports rejections."""
 
     def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:
         self._state_client = state_client

@@ -46,15 +46,14 @@ class Delivery(NamedTuple):
 
 
 def sender_of(request: web.Request) -> Forge | None:
-    """Return the service that the request's headers name as its sender."""
     return next((it for it, header in _EVENT_HEADERS.items() if header in request.headers), None)
 
 
 async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Delivery:
-    """Return the request's delivery. Raises Forbidden, Malformed, TooLarge."""
+    """Authenticate and parse a delivery. Raises Forbidden, Malformed, TooLarge."""
     headers = request.headers
     if sender == "gitlab":
-        _authenticate(request, sender, secret)  # before the body, which GitHub's signature needs
+        _authenticate(request, sender, secret)  # unlike GitHub's, needs no body
     body = await read_bytes(
         request.clone(client_max_size=PAYLOAD_BYTES_MAX + 1),
         at_most=PAYLOAD_BYTES_MAX,

@@ -44,7 +44,6 @@ class RepositoryEvent(NamedTuple):
 
 
 def github_event(name: str, payload: object) -> RepositoryEvent:
-    """Read the payload of the GitHub event `name`."""
     event = RepositoryEvent(
         name, _text(payload, "action"), _text(payload, "repository", "full_name")
     )
@@ -63,7 +62,6 @@ def github_event(name: str, payload: object) -> RepositoryEvent:
 
 
 def gitlab_event(payload: object) -> RepositoryEvent:
-    """Read the payload of a GitLab event."""
     event = RepositoryEvent(
         _text(payload, "object_kind") or _text(payload, "event_name"),
         _text(payload, "object_attributes", "action") or _text(payload, "action"),

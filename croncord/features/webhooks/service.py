@@ -61,7 +61,7 @@ class NewJobAddress(Value, frozen=True, kw_only=True):
     """
 
     name: Name
-    """What it is for: `gitlab`."""
+    """A descriptive name, such as `gitlab`."""
     purpose: AddressPurpose = "start"
     sender: Sender = "generic"
     events: Globs = ()
@@ -83,19 +83,19 @@ class JobAddressView(View, frozen=True, kw_only=True):
     respect_pauses: bool
     used_at: Time | None
     begun_at: Time | None
-    """When a run elsewhere began whose end was not reported yet."""
+    """Start time of an external run whose end has not been reported yet."""
     throttled_at: Time | None
     """When the rate limit last rejected a request; updated at most once an hour."""
     problem: str
-    """Why it does nothing now; empty while it does."""
+    """Why the URL does not work; empty if it works."""
 
 
 class Started(NamedTuple):
-    """A run that was started through an address."""
+    """A run that a webhook started."""
 
     run_id: str
     proof: str
-    """Lets who has it ask how the run does."""
+    """Token that authorizes polling the run's status."""
 
 
 class Webhook(NamedTuple):
@@ -104,13 +104,12 @@ class Webhook(NamedTuple):
     job_id: str
     address: JobAddress
     parameters: tuple[Parameter, ...]
-    """The job's parameters."""
     secret: str
     """The secret shared with GitHub or GitLab; empty for a generic webhook."""
 
 
 class JobAddressService:
-    """Keeps secret addresses of jobs, and starts jobs through them."""
+    """Manages webhooks and ping URLs, and starts jobs for webhook requests."""
 
     def __init__(
         self,
@@ -130,18 +129,18 @@ class JobAddressService:
         self._throttle = Throttle(state_client.clock)
         self._limits = AddressLimits(state_client, policy)
 
-    # For who may run the job
+    # Management, for callers who can run the job
 
     async def list(self, caller: Caller, ref: str) -> Rows:
-        """Return the addresses of a job, without their keys, oldest first."""
+        """Return a job's webhooks and ping URLs without their keys, oldest first."""
         agreed = await self._state_client.read()
         job = find_job(agreed, caller, ref, "run")
         return [self._view(job, address) for address in agreed.addresses.get(job.id, ())]
 
     async def create(self, caller: Caller, ref: str, fields: Json, site: str) -> Json:
-        """Make an address; its `url` and `secret` are in this answer and nowhere else.
+        """Create a webhook or ping URL. Only this response contains its `url` and `secret`.
 
-        `site` is where our paths begin.
+        `site` is the base URL.
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         wanted = read_fields(NewJobAddress, fields)
@@ -181,7 +180,7 @@ class JobAddressService:
         return self._view(job, made) | {"url": url, "secret": _shared_secret(made, key)}
 
     async def withdraw(self, caller: Caller, ref: str, address_id: str) -> None:
-        """Make an address worthless. Raises NotFound."""
+        """Revoke a webhook or ping URL. Raises NotFound."""
         job = find_job(await self._state_client.read(), caller, ref, "run")
         await self._state_client.propose(
             lambda at: WithdrawJobAddress(
@@ -206,7 +205,7 @@ class JobAddressService:
         fields: Json = write_fields(view)
         return fields
 
-    # For who has an address
+    # Requests to a webhook or ping URL
 
     async def webhook(self, job_id: str, key: str, remote: str) -> Webhook:
         """Return the webhook of a URL. Call this before reading a body that may be large.
@@ -299,9 +298,10 @@ class JobAddressService:
         raise self._refused(job_id, remote)
 
     async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
-        """Return the address with that key, and count the request. Raises NotFound, Throttled.
+        """Look up a webhook or ping URL by key, and apply its rate limit.
 
-        A GitHub or GitLab delivery counts only after it was authenticated and passed the filters.
+        A GitHub or GitLab delivery counts only after authentication and filtering. Raises NotFound,
+        Throttled.
         """
         guess = guess_from(remote, job_id)
         self._throttle.check(guess.key)
@@ -324,11 +324,11 @@ class JobAddressService:
         )
 
     def confirm(self, job_id: str, address: JobAddress) -> None:
-        """Raise when the address starts nothing any more."""
+        """Raise if the URL no longer works."""
         self.caller_of(job_id, address, "")
 
     def caller_of(self, job_id: str, address: JobAddress, remote: str) -> Caller:
-        """Return as whom the address starts its job. Raises Forbidden, NotFound."""
+        """Return the caller that the URL acts as. Raises Forbidden."""
         job = self._state_client.state.jobs.get(job_id)
         maker = self._access.maker(address.created_by, address.created_at)
         if (problem := _problem(job, address, maker)) or maker is None:
@@ -378,7 +378,7 @@ def _scoped_key(address: JobAddress, key: str) -> str:
 
 
 def _problem(job: Job | None, address: JobAddress, creator: Caller | None) -> str:
-    """Say why a URL does not work; empty if it does."""
+    """Return why a URL does not work; empty if it works."""
     created = f"this URL was created by {address.created_by}"
     if job is None or creator is None or not creator.may_job("run", job.spec.tags):
         return f"{created}, who is no longer allowed to run the job"

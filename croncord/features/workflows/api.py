@@ -1,4 +1,4 @@
-"""`/api/v1/flows`, and going on from a run in its flow."""
+"""Workflow endpoints: `/api/v1/flows`, and retrying a workflow from a step."""
 
 import msgspec
 from aiohttp import web
@@ -16,9 +16,7 @@ class ContinueBody(Value, frozen=True, kw_only=True):
     """Request to retry a workflow from a step. Omitted values are taken from the original run."""
 
     environment: dict[str, str] | None = None
-    """Values of its variables; those that the run had if left out."""
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
-    """New answers to what the job asks for, by name; the others are those of the run."""
 
 
 class FlowQuery(ReadQuery, frozen=True, kw_only=True):
@@ -29,7 +27,6 @@ class FlowQuery(ReadQuery, frozen=True, kw_only=True):
 
 
 async def get(call: Call[FlowQuery]) -> web.Response:
-    """GET /flows/{flow}."""
     flows, run_id, stale = call.services.flows, call.part("flow"), bool(call.query.stale)
     flow = await flows.get(call.caller, run_id, stale=stale)
     if call.query.wait and flow["state"] == "running":
@@ -39,7 +36,6 @@ async def get(call: Call[FlowQuery]) -> web.Response:
 
 
 async def go_on(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/continue."""
     wanted, files = await read_start(call, ContinueBody)
     run = await call.services.reruns.resume(
         call.caller,

@@ -1,4 +1,4 @@
-"""`croncord run workflow`, `continue` and `rerun`: show a workflow, wait for it, and repeat a step."""
+"""`croncord run workflow`, `continue` and `rerun`: inspect and retry workflow steps."""
 
 import argparse
 from typing import Any
@@ -14,7 +14,6 @@ from croncord.client.wire import path_of
 
 
 def add_verbs_flow(verbs: Verbs[Any]) -> None:
-    """Add `workflow`, `continue` and `rerun`."""
     flow = add_verb(
         verbs,
         "workflow",
@@ -139,7 +138,7 @@ def _say_steps(flow: dict[str, Any]) -> None:
 
 
 def _lines(part: dict[str, Any]) -> list[dict[str, Any] | None]:
-    """Return the runs of a part; None stands first where one is to come, or will not."""
+    """Return a step's runs, preceded by None if the step is waiting or was not started."""
     to_come = [None] if part["state"] in {"waiting", "not_started"} else []
     return [*to_come, *part["runs"]]
 
@@ -166,7 +165,7 @@ async def rerun(client: Client, args: argparse.Namespace) -> int:
 
 
 async def continue_flow(client: Client, args: argparse.Namespace) -> int:
-    """Retry a workflow from a run."""
+    """Retry a workflow from the given run's step."""
     body: dict[str, Any] = {"parameters": dict(args.param)}
     if args.env is not None:
         body["environment"] = dict(args.env)

@@ -1,4 +1,4 @@
-"""Where the boxes and lines of a flow's picture stand: from top to bottom, narrow enough for a phone. Pure."""
+"""Layout of the workflow graph: top to bottom, narrow enough for a phone. Pure functions."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -8,13 +8,13 @@ Part = Mapping[str, Any]
 BOX_WIDTH, BOX_HEIGHT = 120, 44
 _GAP, _DROP, _PASSING = 10, 28, 12
 PARTS_MAX: Final = 100
-"""Of more parts there is no picture."""
+"""Workflows with more steps get no graph."""
 _LETTERS: Final = 14
-"""So many fit into a box."""
+"""Characters that fit in a box."""
 
 
 class Box(NamedTuple):
-    """A part, by its upper left corner."""
+    """A step's box, positioned by its top left corner."""
 
     x: int
     y: int
@@ -23,39 +23,37 @@ class Box(NamedTuple):
 
 
 class Picture(NamedTuple):
-    """What the template draws."""
+    """Template data for the graph."""
 
     width: int
     height: int
     boxes: tuple[Box, ...]
     lines: tuple[str, ...]
-    """Paths from the lower edge of a box to the upper edge of one that follows."""
+    """SVG paths from the bottom of a box to the top of a downstream box."""
 
 
 _Key = tuple[str, str, int]
-"""Of a box the job; of a line that passes a row also where it leads, and the row."""
+"""For a box, only the job. For an edge that crosses a row, also its target job and the row."""
 
 
 class _Place(NamedTuple):
-    """A box, or a line that passes between the boxes of a row."""
+    """A box, or an edge that passes between the boxes of a row."""
 
     key: _Key
     before: tuple[_Key, ...]
-    """What it comes from, in the row above."""
+    """Its predecessors in the row above."""
 
     @property
     def is_box(self) -> bool:
-        """Whether a part stands there."""
         return not self.key[1]
 
     @property
     def width(self) -> int:
-        """How much of the row it takes."""
         return BOX_WIDTH if self.is_box else _PASSING
 
 
 def flow_picture(parts: Sequence[Part]) -> Picture | None:
-    """Lay out parts, each of which comes after those that it runs after; None for one, or too many."""
+    """Lay out steps given in topological order. Return None for one step or too many."""
     if not 1 < len(parts) <= PARTS_MAX:
         return None
     rows = _rows(parts)
@@ -88,7 +86,7 @@ def flow_picture(parts: Sequence[Part]) -> Picture | None:
 
 
 def _rows(parts: Sequence[Part]) -> list[list[_Place]]:
-    """Put each part below the last of those before it; lines that pass a row have a place in it."""
+    """Put each step below its deepest upstream step. Edges get a slot in each row they cross."""
     rows: list[list[_Place]] = []
     above: dict[str, set[str]] = {}
     depth: dict[str, int] = {}
@@ -99,7 +97,7 @@ def _rows(parts: Sequence[Part]) -> list[list[_Place]]:
         depth[name] = max((depth[each] + 1 for each in after), default=0)
         before = []
         for each in after:
-            if each in far:  # another way leads there: one line says it
+            if each in far:  # implied by a longer path
                 continue
             key: _Key = (each, "", 0)
             for number in range(depth[each] + 1, depth[name]):
@@ -117,5 +115,5 @@ def _width(row: Sequence[_Place]) -> int:
 
 
 def _wanted(place: _Place, middles: Mapping[_Key, int]) -> float:
-    """Return where a place would stand best: below the middle of what it comes from."""
+    """Return the preferred x position: the mean of the predecessors' centers."""
     return sum(middles[each] for each in place.before) / max(1, len(place.before))

@@ -1,11 +1,11 @@
-"""The audit trail on this node's disk: the port `AuditTrail`.
+"""On-disk audit log of this node; implements the `AuditTrail` port.
 
-    entry     time in milliseconds (8 bytes), index (8 bytes) -> the entry
+Table `entry`: time in milliseconds (8 bytes), index (8 bytes) -> entry.
 
-Keys sort by the time that the commands carry, so a page reads a range from its end. People change
-things by the thousand a day, not by the million: filters are looked at entry by entry, for so many
-steps, and the cursor goes on from there. Entries are a function of the commands, so writing one again
-changes nothing, and other nodes have the same.
+Keys sort by command time, so a page is a reverse range scan. The volume is thousands of entries a
+day, not millions, so filters are checked entry by entry for a limited number of steps, and the
+cursor continues from there. Entries are derived deterministically from commands: writes are
+idempotent, and other nodes hold the same entries.
 """
 
 import asyncio
@@ -26,9 +26,9 @@ from croncord.logs.output.blocks import DamagedError
 from croncord.logs.output.keys import day_of, pack_number, with_check, without_check
 
 STEPS_MAX: Final = 1000
-"""A page gives up after so many entries, a few milliseconds, with what it has."""
+"""Entries scanned per page (a few milliseconds) before a partial page is returned."""
 PAGE_ENTRIES: Final = 500
-"""What another node gets at a time."""
+"""Page size for requests from other nodes."""
 _SWEEP_SECONDS: Final = 6 * 3600.0
 _SWEPT_AT_ONCE: Final = 1000
 
@@ -41,7 +41,7 @@ _log = logging.getLogger(__name__)
 
 
 class AuditLog(DayStore[AuditEntry]):
-    """Implements `croncord.protocol.ports.AuditTrail` and `AuditPages`."""
+    """Implements `AuditTrail` and `AuditPages`."""
 
     NAME = "audit log"
     TABLE = _TABLE
@@ -89,7 +89,7 @@ class AuditLog(DayStore[AuditEntry]):
                 limit = stored
 
     def has(self, entry: AuditEntry) -> bool:
-        """Whether an entry with that time and index is stored; false if the disk cannot be read."""
+        """Check whether an entry with the same time and index is stored; False on a read error."""
         key = _key(entry)
         if key in self._waiting or key in self._in_flight:
             return True
@@ -100,7 +100,7 @@ class AuditLog(DayStore[AuditEntry]):
             return False
 
     async def scan(self) -> AsyncIterator[AuditEntry | str]:
-        """Yield all that is on disk, oldest first: an entry, or what is wrong with a record."""
+        """Yield all stored entries, oldest first, with an error message for each bad record."""
         first = b""
         while items := await asyncio.to_thread(self._records_from, first):
             for key, value in items:
@@ -117,7 +117,7 @@ class AuditLog(DayStore[AuditEntry]):
         with self._store.read() as reading:
             return list(islice(reading.from_key(_TABLE, first), PAGE_ENTRIES))
 
-    # For other nodes
+    # Requests from other nodes
 
     @staticmethod
     def _day_of(key: bytes) -> str:
@@ -132,7 +132,7 @@ class AuditLog(DayStore[AuditEntry]):
         return _bound(start), _bound(start + timedelta(days=1))
 
     async def entries_of(self, day: str, after: str) -> tuple[list[AuditEntry], str]:
-        """Return some hundred entries on disk of a day, oldest first, and the cursor."""
+        """Return a page of a day's stored entries, oldest first, and the next cursor."""
         first, end = self._day_keys(day)
         if after:
             first = _key_of(after) + b"\0"
@@ -143,19 +143,19 @@ class AuditLog(DayStore[AuditEntry]):
     # Retention
 
     async def sweep(self, clock: Clock) -> None:
-        """Delete what is too old, now and every six hours, for ever; cancel to stop."""
+        """Delete expired entries now and every six hours, until cancelled."""
         while True:
             end = _bound(clock.now() - timedelta(days=KEPT_DAYS))
             try:
                 while old := await asyncio.to_thread(self._delete_before, end):
                     self._changed(old)
             except StoreError as error:
-                # What was not deleted now is deleted by the next sweep.
+                # The next sweep deletes the rest.
                 _log.warning("could not delete old audit log entries yet: %s", error)
             await clock.sleep(_SWEEP_SECONDS)
 
     def _delete_before(self, end: bytes) -> list[bytes]:
-        """Delete some entries below the key, and return theirs."""
+        """Delete one batch of entries below `end` and return their keys."""
         with self._store.write() as writing:
             items = islice(writing.from_key(_TABLE, b""), _SWEPT_AT_ONCE)
             old = [key for key, _ in items if key < end]
@@ -177,7 +177,7 @@ def _unpack(value: bytes) -> AuditEntry | None:
     try:
         return _decoder.decode(without_check(value))
     except (DamagedError, msgspec.DecodeError, ValueError) as error:
-        # Another node has it: the page goes on without.
+        # Skip it: other nodes have a copy.
         _log.error("an audit log entry is corrupted: %s", error)
         return None
 
@@ -187,7 +187,7 @@ def _key(entry: AuditEntry) -> bytes:
 
 
 def _bound(instant: datetime) -> bytes:
-    """Return a key above all entries of earlier times and not above any other."""
+    """Return a key above all entries before `instant`, and not above any other entry."""
     return pack_number(max(0, milliseconds(instant) + bool(instant.microsecond % 1000)))
 
 

@@ -1,6 +1,7 @@
-"""Entries of the audit trail that this node lacks are taken from the others.
+"""Copies missing audit log entries from other members.
 
-Entries are a function of the commands, so all nodes' together are the whole.
+Entries are derived deterministically from commands, so the union over all nodes is the complete
+audit log.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,19 +19,19 @@ PAUSE_SECONDS: Final = 3600.0
 
 
 class AuditPeers(Protocol):
-    """What is asked of another node."""
+    """Audit log requests to other nodes."""
 
     async def audit_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Ask how many entries of each day it has, and their checksum."""
+        """Return the node's entry count and checksum for each day."""
 
     async def audit_entries(
         self, node_http: str, day: str, after: str
     ) -> tuple[list[AuditEntry], str]:
-        """Ask for entries of a day, oldest first, and the cursor to go on with."""
+        """Return a page of a day's entries, oldest first, and the next cursor."""
 
 
 class AuditFiller(Filler):
-    """Compares this node's audit trail with the others', at the start and once an hour."""
+    """Compares this node's audit log with the other members' at startup and every hour."""
 
     def __init__(
         self,

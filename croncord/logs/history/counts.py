@@ -26,7 +26,7 @@ from croncord.logs.store import Reading, Writing
 ROWS: Final = "run"
 COUNTS: Final = "counts"
 PART_PREFIX_LENGTH: Final = 6
-"""Run IDs that share so many leading characters form a part of a day, about four minutes long."""
+"""Run IDs that share this many leading characters form a part of a day, about four minutes."""
 FAILURES: Final = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
 Digests = dict[str, tuple[int, int]]
 """The number of records and their checksum, by day or by part of a day."""
@@ -39,17 +39,17 @@ _mark = msgspec.msgpack.Decoder(tuple[int, bytes])
 
 
 class JobCounts(NamedTuple):
-    """What the retention limits of a job apply to."""
+    """The totals that a job's retention limits apply to."""
 
     runs: int = 0
     failures: int = 0
     size: int = 0
-    """Bytes of the logs and files of the runs."""
+    """Bytes of the runs' logs and artifacts."""
     never_started: int = 0
 
 
 def is_complete(reading: Reading) -> bool:
-    """Whether the counts cover all records."""
+    """Check whether the counts cover all records."""
     return _counted_below(reading, reading.id) == _ALL
 
 
@@ -116,7 +116,6 @@ class CountUpdate:
         return self._counted_below == _ALL
 
     def save(self) -> None:
-        """Write the changes."""
         try:
             for key, (count, check) in self._digests.items():
                 old_count, old_check = self._stored(key) or (0, 0)

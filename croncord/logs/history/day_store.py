@@ -1,8 +1,8 @@
-"""A table on this node's disk whose rows belong to UTC days: what ledger and audit trail have in common.
+"""Base class for the run history and the audit log: an LMDB table of records by UTC day.
 
-Rows are written in groups, and every read sees those that still wait. Nodes compare the number and a
-checksum of each day's rows, and take from each other what they lack. While the disk refuses, so many
-rows wait in memory and no more; what was let go of is fetched from another node later.
+Writes use group commit, and reads include pending writes. Nodes compare each day's record count and
+checksum and copy what they lack. While disk writes fail, a limited number of records is buffered in
+memory. Dropped records are fetched from another node later.
 """
 
 import asyncio
@@ -23,18 +23,18 @@ from croncord.logs.store import Store
 Row = TypeVar("Row")
 
 WAITING_MAX: Final = 20_000
-"""Rows in memory for a disk that refuses them: some 20 MB of the ledger."""
+"""Records buffered while disk writes fail: about 20 MB of run history."""
 
 _log = logging.getLogger(__name__)
 
 
 class DayStore(ABC, Generic[Row]):
-    """Called on the event loop's thread."""
+    """A table of records by day. Use it only on the event loop's thread."""
 
     NAME: ClassVar[str]
-    """For a message."""
+    """The store's name in messages."""
     TABLE: ClassVar[str]
-    """The table of the rows; keys sort by time."""
+    """The table that holds the records. Its keys sort by time."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -48,14 +48,14 @@ class DayStore(ABC, Generic[Row]):
             relieve=self._relief,
         )
         self.lacks_rows = asyncio.Event()
-        """Set when rows are known to be missing here: another node has them."""
+        """Set when records are known to be missing and must be copied from another node."""
         self._day_counts: dict[str, tuple[int, int]] = {}
-        """What `days` found, of days that have not changed since."""
+        """Cached results of `days`, for days that have not changed since."""
         self._day_changes: Counter[str] = Counter()
 
     @classmethod
     async def start(cls, path: Path) -> Self:
-        """Open the directory; a file that is broken is set aside first. Raises StoreError."""
+        """Open the store, first moving a corrupted file aside. Raises StoreError."""
 
         def prepare() -> Store:
             set_aside_if_cut_short(path)
@@ -68,21 +68,21 @@ class DayStore(ABC, Generic[Row]):
         return Store(path, [cls.TABLE])
 
     async def stop(self) -> None:
-        """Write what waits and let go of the disk."""
+        """Flush pending writes and close the store."""
         await self._writer.close()
         self._store.close()
 
     @property
     def failure(self) -> StoreError | None:
-        """Why the disk refuses writes at present."""
+        """The current write error, if any."""
         return self._writer.failure
 
     async def flush(self) -> None:
-        """Return when everything put so far is on disk. Raises StoreError when it never will be."""
+        """Wait until all pending writes are on disk. Raises StoreError if they never will be."""
         await self._writer.flush()
 
     async def days(self) -> dict[str, tuple[int, int]]:
-        """Return the number of rows on disk of each UTC day, `YYYYMMDD`, and their checksum."""
+        """Return the record count and checksum on disk for each UTC day (`YYYYMMDD`)."""
         found: dict[str, tuple[int, int]] = {}
         while (day := self._next_day(max(found, default=""))) is not None:
             known, changes = self._day_counts.get(day), self._day_changes[day]
@@ -94,7 +94,7 @@ class DayStore(ABC, Generic[Row]):
         return found
 
     def rows(self, first: bytes, last: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return keys and packed rows on disk, oldest first, from `first` to below `last`."""
+        """Return keys and packed records on disk, from `first` to `last` (exclusive)."""
         with self._store.read() as reading:
             found = takewhile(lambda item: item[0] < last, reading.from_key(self.TABLE, first))
             return list(islice(found, limit))
@@ -102,30 +102,30 @@ class DayStore(ABC, Generic[Row]):
     @staticmethod
     @abstractmethod
     def _day_of(key: bytes) -> str:
-        """Return the UTC day of a row, `YYYYMMDD`."""
+        """Return a record's UTC day as `YYYYMMDD`."""
 
     @staticmethod
     @abstractmethod
     def _day_keys(day: str) -> tuple[bytes, bytes]:
-        """Return the range of keys of a day: the first, and what all are below."""
+        """Return a day's key range, with an exclusive end."""
 
     @abstractmethod
     def _commit(self, batch: Mapping[bytes, Row]) -> None:
-        """Write rows; in the writer's thread, and perhaps again. Raises StoreError."""
+        """Write records in the writer's thread. May be retried. Raises StoreError."""
 
     def _relief(self) -> Callable[[], None] | None:
-        """Return what makes room on a full disk, if anything waits that does."""
+        """Return a function that frees space on a full disk, if any pending write would."""
         return None
 
     def _write(self, rows: Mapping[bytes, Row]) -> None:
-        """Have rows written within the commit window."""
+        """Queue records to be written within the commit window."""
         if rows:
             self._waiting |= rows
             self._changed(rows)
             self._writer.kick()
 
     def _let_go(self) -> None:
-        """Keep no more rows in memory than the limit while the disk refuses them."""
+        """Drop the records beyond `WAITING_MAX` while disk writes fail."""
         excess = len(self._waiting) - WAITING_MAX
         if excess > 0 and self._writer.failure is not None:
             for key in list(islice(self._waiting, excess)):
@@ -136,7 +136,7 @@ class DayStore(ABC, Generic[Row]):
             self.lacks_rows.set()
 
     def _changed(self, keys: Iterable[bytes]) -> None:
-        """Forget what was counted of the days of these rows."""
+        """Invalidate the cached counts for the days of these keys."""
         for day in {self._day_of(key) for key in keys}:
             self._day_counts.pop(day, None)
             self._day_changes[day] += 1

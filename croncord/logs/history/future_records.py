@@ -1,7 +1,8 @@
-"""Takes rows out of the ledger that tell of a time which has not come.
+"""Removes future-dated run records after the clock was set back.
 
-A clock that is ahead has ticks recorded as missed or skipped long before they are due. When it was set
-back they come again, and what was said of them is not true. Rows of runs that really began stay.
+A clock that runs ahead records runs as missed or skipped long before they are due. After it is
+corrected, those scheduled times occur again, so the records are wrong. Records of runs that
+actually started are kept.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ log = logging.getLogger(__name__)
 
 LOOK_SECONDS: Final = 10.0
 SETTLES: Final = timedelta(hours=1)
-"""So long other nodes may give back what they have not taken out yet."""
+"""For this long, deleted records can be copied back from nodes that still have them."""
 _AT_ONCE: Final = 500
 _MOMENT: Final = timedelta(milliseconds=1)
 _NEVER_RAN: Final = frozenset({RunState.SKIPPED, RunState.MISSED})
@@ -32,17 +33,17 @@ _TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NOD
 
 
 class TakenBackRows:
-    """One of these per node: each does the same to its own ledger."""
+    """Removes retracted run records. Each node cleans its own run history."""
 
     def __init__(self, ledger: RunLedger, clock: Clock, replica: Replica) -> None:
         self._ledger = ledger
         self._clock = clock
         self._replica = replica
         self._done: dict[str, datetime] = {}
-        """Up to which correction of the clock each job's rows were looked through."""
+        """The last clock correction processed for each job."""
 
     async def run(self) -> None:
-        """Look again and again; cancel to stop."""
+        """Poll until cancelled."""
         while True:
             try:
                 await self.apply()
@@ -54,7 +55,7 @@ class TakenBackRows:
             await self._clock.sleep(LOOK_SECONDS)
 
     async def apply(self) -> None:
-        """Take out what is not true."""
+        """Delete the records that a clock correction has invalidated."""
         now = self._clock.now()
         for job in [*self._replica.state.jobs.values()]:
             if job.set_back is None:
@@ -76,8 +77,10 @@ class TakenBackRows:
 
 
 def _is_taken_back(job: Job, row: Run) -> bool:
-    """Whether a row is that of a tick which comes again, under another identity."""
-    is_tick = row.trigger in _TICKS and not row.by  # else it was made for a node that joined
+    """Check whether a record's scheduled time will occur again under a new run ID."""
+    is_tick = (
+        row.trigger in _TICKS and not row.by
+    )  # with `by`, it was created for a node that joined
     return (
         is_tick
         and row.state in _NEVER_RAN

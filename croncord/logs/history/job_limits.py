@@ -35,10 +35,10 @@ class Keep(msgspec.Struct, frozen=True, kw_only=True):
     failures_per_job: int = 100
     """Failed runs that are kept even if newer runs fill `runs_per_job`."""
     bytes_per_job: int = 10 * 1024**3
-    """Bytes of logs and files, before compression."""
+    """Bytes of logs and artifacts, before compression."""
 
     def of(self, override: model.Retention | None) -> "Keep":
-        """Return the limits of a job with these settings."""
+        """Return these limits with a job's overrides applied."""
         if override is None:
             return self
         failures = override.failures
@@ -110,7 +110,7 @@ class _JobIndex:
             yield entry[len(prefix) :], is_failure
 
     def has_record(self, key: bytes) -> bool:
-        """Whether the record exists: deleting a corrupted record leaves its index entries."""
+        """Check that the record exists: deleting a corrupted one leaves its index entries."""
         return self._reading.get(ROWS, key) is not None
 
     def size_of(self, key: bytes) -> int:

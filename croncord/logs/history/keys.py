@@ -1,7 +1,7 @@
-"""Keys of the launch ledger, and which rows a filter asks for. Pure.
+"""Run history encoding, index keys and filter matching. Pure.
 
-A row's key is its run id, 24 characters that sort by nominal time. An index key is the value, a
-zero byte and the run id. Values too long for a key are replaced by their digest.
+A record's key is its run ID: 24 characters that sort by scheduled time. An index key is the value,
+a zero byte and the run ID. Values too long for a key are replaced by their digest.
 """
 
 import base64
@@ -24,10 +24,10 @@ T = TypeVar("T")
 INDEXED: Final = ("job_id", "state", "reason", "node", "trigger", "flow")
 """Fields of `Run` and of `RunFilter` that have an index each."""
 PAIR: Final = "job_state"
-"""The index of both: a job that rarely fails would else be looked through from end to end."""
+"""Combined index, which avoids scanning all records of a job that rarely fails."""
 
 NOT_SKIPPED: Final = tuple(sorted({*RunState} - OPEN_STATES - {RunState.SKIPPED}))
-"""The states of final rows that are no skipped ticks."""
+"""All final states except `skipped`."""
 SKIPPING: Final = (
     Reason.CALENDAR,
     Reason.CLOCK_SET_BACK,
@@ -43,7 +43,7 @@ SKIPPING: Final = (
     Reason.REPLACED,
     Reason.RESTORED,
 )
-"""Why ticks of jobs that are not paused are skipped."""
+"""Reasons for skipping a run of a job that is not paused."""
 
 _VALUE_BYTES_MAX = 256
 _ID_BYTES = 15
@@ -70,7 +70,7 @@ _DEFAULTS = {
 
 
 def pack_run(run: Run) -> bytes:
-    """Return a row as stored: without the fields that say nothing, which are most."""
+    """Encode a run record, omitting the fields that have their default value."""
     told = {name: getattr(run, name) for name in _DEFAULTS}
     return with_check(
         _encoder.encode({name: value for name, value in told.items() if value != _DEFAULTS[name]})
@@ -78,7 +78,7 @@ def pack_run(run: Run) -> bytes:
 
 
 def unpack_run(data: bytes) -> Run:
-    """Return a row. Raises DamagedError when it is damaged."""
+    """Decode a run record. Raises DamagedError."""
     return _decode(_decoder, data)
 
 
@@ -96,14 +96,14 @@ def _decode(decoder: "msgspec.msgpack.Decoder[T]", data: bytes) -> T:
 
 
 def stored_bytes(run: Run) -> int:
-    """Return the bytes of output and files that a row stands for, all its attempts together."""
+    """Return the size of a run's logs, artifacts and input files across all attempts."""
     earlier = sum(attempt.log.bytes + attempt.files.bytes for attempt in run.attempts)
     given = run.given.files.bytes if run.given else 0
     return run.log.bytes + run.files.bytes + earlier + given
 
 
 def index_prefix(value: str) -> bytes:
-    """Return what the index keys of rows with that value begin with."""
+    """Return the index key prefix for a field value."""
     encoded = value.encode()
     if len(encoded) > _VALUE_BYTES_MAX or b"\0" in encoded:
         encoded = b"\x01" + hashlib.blake2b(encoded, digest_size=16).hexdigest().encode()
@@ -111,7 +111,7 @@ def index_prefix(value: str) -> bytes:
 
 
 def index_keys(run: Run) -> Iterator[tuple[str, bytes]]:
-    """Yield the index entries of a row: field and key. Empty fields have none."""
+    """Yield a record's index entries as (table, key). Empty fields are not indexed."""
     for field in INDEXED:
         value = getattr(run, field)
         if value:
@@ -120,12 +120,12 @@ def index_keys(run: Run) -> Iterator[tuple[str, bytes]]:
 
 
 def pair_key(run: Run) -> tuple[str, bytes]:
-    """Return a row's entry in the index of job and state."""
+    """Return a record's entry in the job and state index."""
     return PAIR, index_prefix(run.job_id) + index_prefix(run.state) + run.id.encode()
 
 
 def wanted_prefixes(where: RunFilter) -> list[tuple[str, bytes]]:
-    """Return the index prefixes that a row must have all of."""
+    """Return the index prefixes that a matching record must all have."""
     wanted = {name: index_prefix(value) for name in INDEXED if (value := getattr(where, name))}
     if where.job_id and where.state:
         wanted = {PAIR: wanted.pop("job_id") + wanted.pop("state")} | wanted
@@ -133,10 +133,7 @@ def wanted_prefixes(where: RunFilter) -> list[tuple[str, bytes]]:
 
 
 def bounds(where: RunFilter, before: str) -> tuple[bytes, bytes]:
-    """Return the lowest run id asked for and the one all must be below, as keys.
-
-    `since` belongs to the answer, `until` does not.
-    """
+    """Return the filter's key range, with an exclusive end."""
     low = first_id(where.since) if where.since is not None else b""
     high = first_id(where.until) if where.until is not None else _AFTER_ALL
     if before:
@@ -145,25 +142,24 @@ def bounds(where: RunFilter, before: str) -> tuple[bytes, bytes]:
 
 
 def day_of_id(run_id: str) -> str:
-    """Return the UTC day of a run's nominal time, `YYYYMMDD`."""
+    """Return the UTC day of a run's scheduled time as `YYYYMMDD`."""
     return day_of(_pack_id(run_id))[-8:]
 
 
 def day_ids(day: str) -> tuple[str, str]:
-    """Return the range of ids of a UTC day, `YYYYMMDD`: the first, and what all are below."""
+    """Return the ID range of a UTC day (`YYYYMMDD`), with an exclusive end."""
     start = datetime.strptime(day, "%Y%m%d").replace(tzinfo=UTC)
     return first_id(start).decode(), first_id(start + timedelta(days=1)).decode()
 
 
 def first_id(instant: datetime) -> bytes:
-    """Return a key above all run ids of earlier nominal times and not above any other."""
+    """Return a key above the IDs of all runs scheduled before `instant`, and no others."""
     stamp = max(0, milliseconds(instant) + bool(instant.microsecond % 1000))
     raw = stamp.to_bytes(6, "big").ljust(_ID_BYTES, b"\0")
     return base64.b32hexencode(raw).lower()
 
 
 def matches(run: Run, where: RunFilter) -> bool:
-    """Whether a row is one that the filter asks for."""
     for field in INDEXED:
         wanted = getattr(where, field)
         if wanted and str(getattr(run, field) or "") != wanted:

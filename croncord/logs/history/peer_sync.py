@@ -1,8 +1,9 @@
-"""Rows of a store by days that this node lacks are taken from the others.
+"""Copies the records that a `DayStore` is missing from other members.
 
-A node that joined, was wiped, or got the agreed state as a snapshot has not seen the older commands. The
-number and a checksum of each day's rows are compared with every other node's; where they differ the day
-is read. Who did not answer may be the one that has what is lacking: it is asked until it does.
+A node that joined, was wiped or received the replicated state as a snapshot has not seen the older
+commands. It compares each day's record count and checksum with every other member and fetches the
+days that differ. An unresponsive member may hold the missing records, so it is retried until it
+responds.
 """
 
 import logging
@@ -22,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 class Filler(ABC):
-    """Asks in rounds; a round begins after a while, and when rows are known to be lacking."""
+    """Syncs in rounds: periodically, and whenever records are known to be missing."""
 
     def __init__(
         self,
@@ -33,10 +34,7 @@ class Filler(ABC):
         oldest: Callable[[], datetime],
         pause_seconds: float,
     ) -> None:
-        """Take what to fill, from where, and how far back.
-
-        `addresses` gives the other members by name, `oldest` the first instant of what is kept.
-        """
+        """`addresses` returns the other members by name, `oldest` the start of retention."""
         self._store = store
         self._clock = clock
         self._addresses = addresses
@@ -45,14 +43,14 @@ class Filler(ABC):
 
     @abstractmethod
     async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
-        """Ask another node how many rows of each day it has, and their checksum."""
+        """Return another node's record count and checksum for each day."""
 
     @abstractmethod
     async def _fill_day(self, address: str, day: str) -> int:
-        """Take the rows of a day that are lacking here; returns how many that were."""
+        """Copy a day's missing records and return their number."""
 
     async def run(self) -> None:
-        """Compare for ever; cancel to stop."""
+        """Sync until cancelled."""
         await self._clock.sleep(FIRST_PAUSE_SECONDS)
         answered: set[str] = set()
         begun = self._clock.monotonic()
@@ -67,7 +65,7 @@ class Filler(ABC):
             await self._clock.sleep(RETRY_SECONDS)
 
     async def fill(self, known: Collection[str] = ()) -> set[str]:
-        """Ask every member once, but for those in `known`; returns who answered."""
+        """Query each member not in `known` once; return the names of those that responded."""
         answered = set()
         for name, address in self._addresses().items():
             if name in known:

@@ -1,12 +1,11 @@
-"""Finding the ids of the run records that match a filter, newest first, in small steps.
+"""Incremental search for the IDs of the run records that match a filter, newest first.
 
-A query walks the indexes of all filters at once, from the newest down: whichever stands highest is
-moved to the others' position, so the cost is that of the rarest value (a leapfrog join, Veldhuizen
-2014).
+A query walks the indexes of all filters together, moving the highest cursor to the others'
+position, so the cost is that of the rarest value (a leapfrog join, Veldhuizen 2014).
 
-The records of a set of jobs can be found in two ways: by scanning the records of all jobs, which is
-cheap if the set has many of them, or by merging one cursor per job, which costs a lookup per job.
-Which is cheaper depends on the data, so both advance in turns until one has filled the page.
+The records of a set of jobs can be found by scanning the records of all jobs, which is cheap if the
+set has many of them, or by merging one cursor per job, which costs a lookup per job. Which is
+cheaper depends on the data, so the two alternate until one has filled the page.
 """
 
 import heapq
@@ -31,7 +30,7 @@ from croncord.logs.store import Reading
 from croncord.protocol.ports import RunFilter
 
 STEPS_MAX: Final = 50_000
-"""An intersection of indexes gives up after so many steps, about a tenth of a second."""
+"""Step limit for an index intersection, about a tenth of a second."""
 STEPS_AT_ONCE: Final = 250
 """Steps in one read transaction, about a millisecond."""
 MERGE_SHARE: Final = 8
@@ -47,7 +46,7 @@ class Query:
     """The search for one page. It holds no cursor, so it can continue in a later transaction."""
 
     def __init__(self, where: RunFilter, low: bytes, high: bytes, limit: int) -> None:
-        """Find ids from below `high` down to `low`; `limit` is the number that is likely to be read."""
+        """Search from `high` (exclusive) down to `low`; `limit` is the expected page size."""
         self._low = low
         self._high = high
         self._reading: Reading
@@ -89,7 +88,7 @@ class Query:
             yield last, is_new
 
     def _scan(self, where: RunFilter, job_ids: frozenset[str]) -> Iterator[Step]:
-        """Go through the matching records of all jobs."""
+        """Scan the matching records of all jobs."""
         for run_id, is_match in self._matching(where, self._high, None):
             yield run_id, is_match and self._may_be_of(job_ids, run_id)
 
@@ -156,7 +155,7 @@ class Query:
             yield found, not agreed
 
     def _below(self, table: str, prefix: bytes, high: bytes) -> bytes | None:
-        """Return the newest id below `high` in one index, unless it is older than the query asks for."""
+        """Return the newest ID below `high` in one index, if it is within the query's range."""
         item = self._reading.below(table, prefix + high)
         if item is None or not item[0].startswith(prefix):
             return None

@@ -1,7 +1,7 @@
-"""The newest rows of the jobs that people look at, in short and in memory.
+"""In-memory cache of the newest run summaries of recently viewed jobs.
 
-A page of jobs shows some two thousand rows and is asked for again whenever one of them changes. Reading them
-from the disk each time would be half of its cost.
+A page of jobs shows about 2,000 runs and is requested again whenever one of them changes. Reading
+them from disk each time would be half of its cost.
 """
 
 from collections import OrderedDict
@@ -12,25 +12,25 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 
 JOBS_MAX: Final = 300
-"""Five pages of jobs, some 4 MB."""
+"""Five pages of jobs, about 4 MB."""
 
 
 class _Kept(NamedTuple):
     limit: int
     rows: dict[str, RunSummary]
-    """By id; fewer than the limit when the job has no more."""
+    """By run ID; fewer than `limit` if the job has no more."""
 
 
 class NewestRows:
-    """Must be told of every change of the ledger."""
+    """LRU cache by job. It must be notified of every change to the run history."""
 
     def __init__(self, read: Callable[[str, int], Iterable[Run]]) -> None:
-        """`read` gives so many of a job's newest rows."""
+        """`read(job_id, n)` returns a job's `n` newest run records."""
         self._read = read
         self._jobs: OrderedDict[str, _Kept] = OrderedDict()
 
     def of(self, job_id: str, limit: int) -> list[RunSummary]:
-        """Return at most `limit` rows of a job, newest first."""
+        """Return up to `limit` run summaries of a job, newest first."""
         kept = self._jobs.get(job_id)
         if kept is None or kept.limit < limit:
             rows = {run.id: summary_of(run) for run in self._read(job_id, limit)}
@@ -41,7 +41,7 @@ class NewestRows:
         return [kept.rows[run_id] for run_id in sorted(kept.rows, reverse=True)[:limit]]
 
     def put(self, run: Run) -> None:
-        """Note a row that is new or replaces one."""
+        """Add or replace a run if its job is cached."""
         kept = self._jobs.get(run.job_id)
         if kept is not None:
             kept.rows[run.id] = summary_of(run)
@@ -49,7 +49,7 @@ class NewestRows:
                 del kept.rows[min(kept.rows)]
 
     def delete(self, run_ids: Iterable[str]) -> None:
-        """Note rows that are gone: their jobs are read anew."""
+        """Invalidate the jobs whose cached runs were deleted."""
         gone = set(run_ids)
         for job_id, kept in tuple(self._jobs.items()):
             if not gone.isdisjoint(kept.rows):

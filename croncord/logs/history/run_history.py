@@ -1,13 +1,14 @@
-"""The launch ledger on this node's disk: the port `Ledger`.
+"""On-disk run history of this node; implements the `Ledger` port.
 
-    run       run id                 -> the row
-    job_id, state, reason, node, trigger, flow:
-              value, zero, run id    -> empty
-    job_state job, zero, state, zero, run id -> empty; a lone zero: it is complete
-    counts    see `croncord.logs.history.counts`
-    changes   see `croncord.logs.history.change_log`
+Tables (fields of index keys are separated by a zero byte):
 
-`croncord.logs.history.query` finds the records of a page in these indexes.
+- `run`: run ID -> run record
+- `job_id`, `state`, `reason`, `node`, `trigger`, `flow`: value, run ID -> empty
+- `job_state`: job, state, run ID -> empty; a single zero byte marks this index as complete
+- `counts`: see `CountUpdate`
+- `changes`: see `ChangeLog`
+
+`Query` searches these indexes for the records of a page.
 """
 
 import asyncio
@@ -59,7 +60,7 @@ from croncord.logs.store import Reading, Store, Writing
 from croncord.protocol.ports import RunFilter
 
 PAGE_ROWS: Final = 300
-"""What another node gets at a time."""
+"""Page size for requests from other nodes."""
 
 INDEXED_AT_ONCE: Final = 5000
 COUNTED_AT_ONCE: Final = 20_000
@@ -73,7 +74,7 @@ _log = logging.getLogger(__name__)
 
 
 class RunLedger(DayStore[Run | None]):
-    """Implements `croncord.protocol.ports.Ledger`; None stands for a row to delete."""
+    """The run history. A pending write of None deletes a record."""
 
     NAME = "run history"
     TABLE = ROWS
@@ -93,20 +94,19 @@ class RunLedger(DayStore[Run | None]):
         return store
 
     def put(self, rows: Sequence[Run]) -> None:
-        """Write rows; a row of the same id is replaced. Durable within the commit window."""
+        """Insert or replace records. They are durable within the commit window."""
         for run in rows:
             self._newest.put(run)
         self._write({run.id.encode(): run for run in rows})
         self._let_go()
 
     async def delete(self, run_ids: Sequence[str]) -> None:
-        """Forget rows; returns when that is on disk, which works on a full disk too."""
+        """Delete records and wait until that is on disk. Works on a full disk too."""
         self._write({run_id.encode(): None for run_id in run_ids})
         self._newest.delete(run_ids)
         await self._writer.flush_relief()
 
     def get(self, run_id: str) -> Run | None:
-        """Return a row."""
         key = run_id.encode()
         for changes in (self._waiting, self._in_flight):
             if key in changes:
@@ -118,7 +118,7 @@ class RunLedger(DayStore[Run | None]):
         return None if value is None else self._sound(value)
 
     def _sound(self, value: bytes) -> Run | None:
-        """Return a stored row; a damaged one counts as missing and is fetched from elsewhere."""
+        """Decode a record. A corrupted one counts as missing and is fetched from another node."""
         try:
             return unpack_run(value)
         except DamagedError as error:
@@ -131,16 +131,16 @@ class RunLedger(DayStore[Run | None]):
         self.lacks_rows.set()
 
     def page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
-        """Return at most `limit` rows, newest nominal time first, with ids below `before`.
+        """Return up to `limit` records with IDs below `before`, latest scheduled time first.
 
-        `since` is inclusive, `until` exclusive. Gives up after 50,000 steps, which takes two
-        filters that each match very many rows but never the same one.
+        `since` is inclusive, `until` exclusive. The search stops after 50,000 steps, which happens
+        only with two filters that each match very many records but never the same one.
         """
         found = chain.from_iterable(self._batches(where, limit, before))
         return sorted(found, key=_ID, reverse=True)[:limit]
 
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
-        """Return what `page` returns, without blocking the event loop for long."""
+        """Like `page`, but without blocking the event loop for long."""
         found: list[Run] = []
         for batch in self._batches(where, limit, before):
             found += batch
@@ -169,12 +169,12 @@ class RunLedger(DayStore[Run | None]):
     async def count_states(
         self, edges: Sequence[datetime], job_ids: frozenset[str] | None
     ) -> list[Counter[str]]:
-        """Count these jobs' records by state, for each interval of nominal times between two edges."""
+        """Count these jobs' records by state, per scheduled time interval between `edges`."""
         unwritten = {**self._in_flight, **self._waiting}
         return await count_states(self._store, unwritten, edges, job_ids)
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
-        """Return the first page of a job's rows in short; cheap when it is asked for again."""
+        """Return summaries of a job's newest records. The result is cached."""
         return self._newest.of(job_id, limit)
 
     @staticmethod
@@ -187,7 +187,7 @@ class RunLedger(DayStore[Run | None]):
         return first.encode(), last.encode()
 
     async def days(self) -> Digests:
-        """Return the number of records on disk of each UTC day, `YYYYMMDD`, and their checksum."""
+        """Return the record count and checksum on disk for each UTC day (`YYYYMMDD`)."""
         stored = self._stored_digests(stored_days)
         return await super().days() if stored is None else stored
 
@@ -271,7 +271,7 @@ class RunLedger(DayStore[Run | None]):
     def _change(self, keys: Iterable[bytes] = ()) -> Iterator[tuple[Writing, CountUpdate]]:
         """Begin a write transaction that changes these records.
 
-        One that begins in any other way invalidates the counts and the change log.
+        A write that bypasses this method invalidates the counts and the change log.
         """
         with self._store.write() as writing:
             counts = CountUpdate(writing)
@@ -280,12 +280,12 @@ class RunLedger(DayStore[Run | None]):
             self.changes.append(writing, (key.decode() for key in keys))
 
     async def rows_from(self, first: str, last: str) -> list[Run]:
-        """Return rows on disk from the id `first` to below `last`, oldest first: some hundred."""
+        """Return one page of records on disk with IDs from `first` to `last` (exclusive)."""
         rows = await asyncio.to_thread(self.rows, first.encode(), last.encode(), PAGE_ROWS)
         return [run for _, value in rows if (run := self._sound(value)) is not None]
 
     def job_ids(self) -> list[str]:
-        """Return the jobs that have rows on disk."""
+        """Return the IDs of the jobs that have records on disk."""
         found: list[str] = []
         key = b""
         with self._store.read() as reading:
@@ -313,7 +313,7 @@ class RunLedger(DayStore[Run | None]):
 
 
 def _complete_pairs(store: Store) -> None:
-    """Make the index of job and state for rows of a version that had none."""
+    """Build the job and state index for records from a release that lacked it."""
     with store.read() as reading:
         if reading.get(PAIR, _COMPLETE) is not None:
             return
@@ -323,7 +323,7 @@ def _complete_pairs(store: Store) -> None:
             rows = list(islice(reading.from_key(ROWS, first), INDEXED_AT_ONCE))
         with store.write() as writing:
             for _key, value in rows:
-                with suppress(DamagedError):  # it is fetched from elsewhere, and indexed then
+                with suppress(DamagedError):  # indexed when it is fetched from another node
                     writing.put(*pair_key(unpack_run(value)), _NOTHING)
             if not rows:
                 writing.put(PAIR, _COMPLETE, _NOTHING)

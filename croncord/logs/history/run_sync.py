@@ -1,7 +1,7 @@
-"""Rows of the ledger that this node lacks are taken from the others.
+"""Copies missing run records from other members.
 
-Of a day that differs, only the parts that differ are fetched. A row that says `lost` gives way
-to one that knows better.
+Only the differing parts of a day are fetched. A record in the state `lost` is replaced by one with
+a known result.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,20 +21,20 @@ PAUSE_SECONDS: Final = 6 * 3600.0
 
 
 class LedgerPeers(Protocol):
-    """What is asked of another node."""
+    """Run history requests to other nodes."""
 
     async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Ask how many rows of each day it has, and their checksum."""
+        """Return the node's record count and checksum for each day."""
 
     async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
-        """Ask the same for the parts of a day, by ID prefix. Older releases answer NotFound."""
+        """Return the same for the parts of a day, by ID prefix. Older releases raise NotFound."""
 
     async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
-        """Ask for rows from the id `first` to below `last`, oldest first, as many as fit."""
+        """Return one page of records with IDs from `first` to `last` (exclusive), oldest first."""
 
 
 class LedgerFiller(Filler):
-    """Compares this node's ledger with the others', at the start and now and then."""
+    """Compares this node's run history with the other members' at startup and periodically."""
 
     def __init__(
         self,
@@ -88,12 +88,13 @@ class LedgerFiller(Filler):
         held = self._ledger.get(run.id)
         if held is None or (held.state is RunState.LOST and run.state is not RunState.LOST):
             return True
-        # A run may be lost again, and its end be asked for; its outputs are agreed on after that.
+        # Records can change within a state: a run can be lost again, a kill can be requested, and
+        # its logs are committed later.
         return held.state is run.state and _age(run) > _age(held)
 
 
 def _age(run: Run) -> tuple[datetime, bool, int, int]:
-    """Return what grows from one row of a run to the next: of two in one state the newer counts."""
+    """Return a key that orders two versions of a run record with the same state."""
     logs = [run.log, *(attempt.log for attempt in run.attempts)]
     ended_at = run.finished_at or run.decided_at
     return ended_at, run.kill is not None, sum(bool(log.sha256) for log in logs), stored_bytes(run)

@@ -23,7 +23,10 @@ async def count_states(
     edges: Sequence[datetime],
     job_ids: Collection[str] | None,
 ) -> list[Counter[str]]:
-    """Implement `Ledger.count_states`. `unwritten` overrides the disk and must not change meanwhile."""
+    """Implement `Ledger.count_states`.
+
+    `unwritten` overrides the disk and must not change during the call.
+    """
     bounds = [first_id(edge) for edge in edges]
     counts: list[Counter[str]] = [Counter() for _ in bounds[1:]]
     async for key, run in paced(unwritten.items()):

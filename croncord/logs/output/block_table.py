@@ -1,14 +1,15 @@
-"""Blocks as keys of an environment: cut so that LMDB's pages are full and none is hard to place.
+"""Storage of log blocks in LMDB, split into pieces to limit fragmentation.
 
-A value of more than about 2,000 bytes gets pages of its own, which must lie side by side in the file:
-once outputs of all sizes have come and gone the free pages are scattered, and the file grows though
-half of it is free. So a block is stored as pieces that fill one page each, and its rest in small ones
-that share pages with others. That took a store under churn from 1.6 to 1.2 times what is in it.
+A value over about 2,000 bytes needs contiguous pages of its own. After logs of many sizes have been
+written and deleted, free pages are scattered and the file grows even when half of it is free. A
+block is therefore stored as pieces of exactly one page, and its remainder as small pieces that
+share pages. Under churn, the file is then 1.2 times the size of its contents instead of 1.6.
 
-    output, offset               the first piece, with the block's header
-    output, offset, 1, 2, …      the others, two bytes
+Keys:
+- log, offset: the first piece, with the block header
+- log, offset, piece number (two bytes, from 1): the other pieces
 
-A block that an earlier version stored in one piece reads the same.
+A block that an earlier release stored in one piece is read the same way.
 """
 
 from collections.abc import Iterator
@@ -19,14 +20,14 @@ from croncord.logs.output.keys import BLOCK_KEY_BYTES
 from croncord.logs.store import Reading, Writing
 
 PAGE_BYTES: Final = 4080
-"""What a page of 4096 bytes holds of a value that has it to itself."""
+"""Capacity of a 4096-byte page that holds a single value."""
 PIECE_BYTES: Final = 500
 
 _NUMBER_BYTES: Final = 2
 
 
 def put_block(writing: Writing, key: bytes, value: bytes) -> None:
-    """Store a block; one that has the same key is replaced."""
+    """Store a block, replacing any with the same key."""
     writing.delete_prefix(BLOCKS, key)
     for number, piece in enumerate(_pieces(value)):
         suffix = number.to_bytes(_NUMBER_BYTES, "big") if number else b""
@@ -56,7 +57,7 @@ def blocks_from(reading: Reading, key: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def block_below(reading: Reading, key: bytes) -> tuple[bytes, bytes] | None:
-    """Return the last block that begins below `key`, which is that of a block, or above one."""
+    """Return the last block that starts below `key`, which must not point inside a block."""
     item = reading.below(BLOCKS, key)
     if item is None:
         return None
@@ -64,5 +65,5 @@ def block_below(reading: Reading, key: bytes) -> tuple[bytes, bytes] | None:
 
 
 def after_block(key: bytes) -> bytes:
-    """Return a key above a block and not above the next."""
+    """Return a key above all pieces of a block and not above the next block."""
     return key + b"\xff" * (_NUMBER_BYTES + 1)

@@ -1,7 +1,7 @@
-"""Blocks: about 128 KiB of framed bytes, compressed, with counters to seek by. Pure.
+"""Log block format: about 128 KiB of compressed frames, with counters for seeking. Pure.
 
-A block begins and ends where a frame does. Header and content carry a checksum each: LMDB has none,
-so this is what finds a damaged disk.
+Blocks start and end on frame boundaries. Header and content each have a checksum, because LMDB does
+not detect disk corruption.
 """
 
 import struct
@@ -19,7 +19,7 @@ else:
 
 BLOCK_BYTES: Final = 128 * 1024
 RAW_BYTES_MAX: Final = 1024 * 1024
-"""No block is larger; the length is checked before anything is decompressed."""
+"""Maximum block size, checked before decompression."""
 
 _ZSTD = 1
 _UNPACKED_BYTES_MAX = 1 << 30
@@ -34,36 +34,36 @@ DAMAGED_HINT: Final = "Another node may have an intact copy. Check this node's d
 
 
 class DamagedError(StoreError):
-    """What is on disk is not what was written."""
+    """Stored data is corrupted."""
 
     kind = "damaged-error"
     is_file = False
-    """Whether the whole file is in doubt, not only a value in it."""
+    """Whether the whole file is suspect, not just one value."""
 
 
 class DamagedFileError(DamagedError):
-    """The structure of a store's file is broken: nothing in it can be relied on."""
+    """A store's file is structurally corrupted, so none of its contents can be trusted."""
 
     kind = "damaged-file-error"
     is_file = True
 
 
 class BlockHeader(NamedTuple):
-    """What can be known of a block without decompressing it."""
+    """Block metadata that is readable without decompression."""
 
     size: int
-    """Framed bytes in it."""
+    """Uncompressed size, including frame headers."""
     source_end: int
-    """Where the writer of the output stood after this block, in its own count."""
+    """The writer's source offset after this block."""
     bytes_before: int
     lines_before: int
     bytes: int
-    """Bytes of output in it, without frame headers."""
+    """Log bytes, excluding frame headers."""
     lines: int
 
 
 class _Packers(threading.local):
-    """To make one takes longer than to compress the output of most runs."""
+    """One compressor per thread: creating one takes longer than compressing most logs."""
 
     def __init__(self) -> None:
         self.own = zstd.ZstdCompressor(options=_OPTIONS)
@@ -73,14 +73,14 @@ _PACKERS: Final = _Packers()
 
 
 def compress(raw: bytes) -> bytes:
-    """Return the bytes compressed, with a checksum."""
+    """Compress with zstd, including a checksum."""
     packer = _PACKERS.own
     packed: bytes = packer.compress(raw, packer.FLUSH_FRAME)
     return packed
 
 
 def decompress(packed: bytes, size: int) -> bytes:
-    """Return exactly `size` bytes. Raises DamagedError when they are damaged."""
+    """Decompress to exactly `size` bytes. Raises DamagedError."""
     if size > _UNPACKED_BYTES_MAX:
         raise DamagedError("the stored log is corrupted: invalid length", hint=DAMAGED_HINT)
     try:
@@ -94,13 +94,12 @@ def decompress(packed: bytes, size: int) -> bytes:
 
 
 def encode_block(header: BlockHeader, raw: bytes) -> bytes:
-    """Return a block as stored."""
     fields = _HEADER.pack(_ZSTD, *header)
     return fields + _CHECK.pack(zlib.crc32(fields)) + compress(raw)
 
 
 def decode_header(value: bytes) -> BlockHeader:
-    """Return a block's header. Raises DamagedError when it is damaged."""
+    """Return a block's header. Raises DamagedError."""
     fields, check = value[: _HEADER.size], value[_HEADER.size : _DATA]
     if check != _CHECK.pack(zlib.crc32(fields)):
         raise DamagedError("the stored log is corrupted: invalid block header", hint=DAMAGED_HINT)
@@ -112,6 +111,6 @@ def decode_header(value: bytes) -> BlockHeader:
 
 
 def decode_block(value: bytes) -> bytes:
-    """Return a block's framed bytes. Raises DamagedError when it is damaged."""
+    """Return a block's uncompressed frames. Raises DamagedError."""
     header = decode_header(value)
     return decompress(value[_DATA:], header.size)

@@ -1,4 +1,4 @@
-"""Whole frames in memory, and how they are cut into blocks. Pure."""
+"""In-memory chunks of complete frames, and their grouping into blocks. Pure."""
 
 import builtins
 from collections.abc import Sequence
@@ -12,33 +12,32 @@ CHUNK_BYTES: Final = 64 * 1024
 
 
 class Position(NamedTuple):
-    """A place in an output, and what was counted up to it."""
+    """A position in a log, with the byte and line counts up to it."""
 
     offset: int = 0
     source: int = 0
-    """The same place in the count of who feeds the output; see `croncord.logs.output.live`."""
+    """The same position as a source offset; see `LiveLog`."""
     bytes: int = 0
     lines: int = 0
 
 
 class Chunk(NamedTuple):
-    """Some whole frames, as stored."""
+    """A sequence of complete frames in stored form."""
 
     offset: int
     data: builtins.bytes
     source_end: int
     bytes: int
-    """Bytes of output in it."""
+    """Log bytes, excluding frame headers."""
     lines: int
 
     @property
     def end(self) -> int:
-        """The offset after it."""
         return self.offset + len(self.data)
 
 
 class Block(NamedTuple):
-    """What is to become a block."""
+    """A block before encoding."""
 
     offset: int
     header: BlockHeader
@@ -48,9 +47,9 @@ class Block(NamedTuple):
 def cut_blocks(
     chunks: Sequence[Chunk], start: Position, *, everything: bool
 ) -> tuple[list[Block], Position]:
-    """Cut chunks that begin at `start` into blocks; also returns where the last one ends.
+    """Group chunks that begin at `start` into blocks; also return the last block's end.
 
-    Without `everything` what does not fill a block is left for later.
+    Unless `everything` is set, a remainder that does not fill a block is left out.
     """
     blocks: list[Block] = []
     at = start
@@ -71,7 +70,7 @@ def cut_blocks(
 
 
 def merge(chunks: Sequence[Chunk]) -> list[Chunk]:
-    """Join small neighbours, up to `CHUNK_BYTES` each."""
+    """Join small adjacent chunks, up to `CHUNK_BYTES` each."""
     merged: list[Chunk] = []
     group: list[Chunk] = []
     size = 0
@@ -87,7 +86,7 @@ def merge(chunks: Sequence[Chunk]) -> list[Chunk]:
 
 
 def join(group: Sequence[Chunk]) -> Chunk:
-    """Return neighbours, at least one, as one."""
+    """Concatenate one or more adjacent chunks."""
     if len(group) == 1:
         return group[0]
     return Chunk(
@@ -100,7 +99,7 @@ def join(group: Sequence[Chunk]) -> Chunk:
 
 
 def from_frame(data: bytes, skip: int) -> bytes:
-    """Return whole frames without the first `skip` bytes. Raises Invalid if none begins there."""
+    """Return `data[skip:]`. Raises Invalid if `skip` is not a frame boundary."""
     _, consumed = decode_frames(data[:skip])
     if consumed != skip:
         raise Invalid(

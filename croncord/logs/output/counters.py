@@ -1,4 +1,4 @@
-"""Counts of an output as it grows: what becomes its `LogInfo`."""
+"""Running counts and digest of a log, which become its `LogInfo`."""
 
 import hashlib
 from collections.abc import Sequence
@@ -8,18 +8,18 @@ from croncord.protocol.log_frames import END, Frame, gap_bytes
 
 
 def output_bytes(frames: Sequence[Frame]) -> bytes:
-    """Return what the process wrote, stdout and stderr as stored, without headers."""
+    """Return the stdout and stderr payloads of `frames` in order, without headers."""
     return b"".join([frame.payload for frame in frames if frame.is_output])
 
 
 def is_same_output(held: LogInfo, agreed: LogInfo) -> bool:
-    """Whether nothing is missing: the digest does not cover the end frame."""
+    """Compare two logs by digest and completeness; the digest omits the end frame."""
     is_equal = held.sha256 == agreed.sha256 and bool(agreed.sha256)
     return is_equal and held.complete == agreed.complete
 
 
 class Tally:
-    """Feed it every frame in order; it never needs them again."""
+    """Incremental counts and digest of a log. Add every frame once, in order."""
 
     def __init__(self) -> None:
         self.bytes = 0
@@ -29,7 +29,7 @@ class Tally:
         self._digest = hashlib.sha256()
 
     def add(self, frames: Sequence[Frame]) -> tuple[int, int]:
-        """Count them; returns the bytes and lines of output among them."""
+        """Count frames; return their log bytes and lines."""
         output = output_bytes(frames)
         lines = output.count(b"\n")
         self._digest.update(output)
@@ -42,15 +42,15 @@ class Tally:
 
     @property
     def sha256(self) -> str:
-        """Digest of the output so far."""
+        """The digest of the log so far."""
         return self._digest.hexdigest()
 
     def growing(self) -> LogInfo:
-        """Return the counts of an output that is not sealed: no digest."""
+        """Return the counts of an unsealed log, without a digest."""
         return LogInfo(bytes=self.bytes, lines=self.lines, truncated_bytes=self.truncated_bytes)
 
     def final(self) -> LogInfo:
-        """Return what there is to know once nothing more will come."""
+        """Return the final counts and digest."""
         return LogInfo(
             bytes=self.bytes,
             lines=self.lines,

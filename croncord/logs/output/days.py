@@ -1,11 +1,11 @@
-"""The block environments, one per UTC day of the run ids, opened when needed.
+"""LMDB environments for log blocks: one per UTC day of the run ID, opened on demand.
 
-A day that is over is dropped by removing its directory: LMDB files never shrink, directories do.
-A day whose file is damaged is set aside, and what it held is asked for from other nodes. What was set
-aside before stays: only a person deletes it.
+LMDB files never shrink, so an expired day is deleted by removing its directory. A day with a
+corrupted file is moved aside, and its logs are fetched from other nodes. Files that were moved
+aside are never deleted automatically.
 
 A day can be removed and created again under the same name. Its generation counts the removals, so
-that damage found in one file never sets aside the file that replaced it.
+that corruption found in one file never moves aside the file that replaced it.
 """
 
 import logging
@@ -25,9 +25,9 @@ from croncord.logs.store import Store
 
 BLOCKS: Final = "blocks"
 OPEN_MAX: Final = 16
-"""Each open one costs three descriptors and address space."""
+"""Each open environment costs three file descriptors and address space."""
 DAMAGED: Final = "damaged-"
-"""What the directory of a damaged environment is renamed to begins so."""
+"""Name prefix for the directory of a corrupted environment."""
 _DROPPED = "dropped-"
 _MAP_BYTES = 1 << 38
 
@@ -35,7 +35,7 @@ _log = logging.getLogger(__name__)
 
 
 class Days:
-    """Lends out the environment of a day. Any thread may ask."""
+    """Pool of per-day environments. Thread-safe."""
 
     def __init__(self, root: Path, *, open_max: int = OPEN_MAX) -> None:
         self._root = root
@@ -45,19 +45,19 @@ class Days:
         self._users: dict[Store, int] = {}
         self._generations: Counter[str] = Counter()
         self.on_loss: Callable[[], object] = lambda: None
-        """Called, in any thread, when a day was set aside or its directory has disappeared."""
+        """Called, in any thread, when a day was moved aside or its directory has disappeared."""
         for left in root.glob(f"{_DROPPED}*"):
             shutil.rmtree(left, ignore_errors=True)
 
     def names(self) -> list[str]:
-        """Names of the days on disk, oldest first."""
+        """Return the names of the days on disk, oldest first."""
         return sorted(path.name for path in self._root.iterdir() if is_day(path.name))
 
     @contextmanager
     def existing(self, name: str) -> Iterator[Store | None]:
-        """Lend a day's environment for a short time; None when the disk has none.
+        """Borrow a day's environment briefly; yield None if it does not exist.
 
-        Raises DamagedError when its file is damaged; it has been set aside then.
+        If its file is corrupted, it is moved aside and DamagedError is raised.
         """
         with self._lock:
             loan = self._borrow(name) if self._is_on_disk(name) else None
@@ -68,10 +68,7 @@ class Days:
 
     @contextmanager
     def created(self, name: str) -> Iterator[Store]:
-        """Lend a day's environment for a short time, making it when there is none.
-
-        Raises as `existing` does.
-        """
+        """Like `existing`, but create the environment if there is none."""
         with self._lock:
             loan = self._borrow(name)
         yield from self._lend(name, *loan)
@@ -87,7 +84,7 @@ class Days:
             self._give_back(store)
 
     def _is_on_disk(self, name: str) -> bool:
-        """Whether a day has a directory; an open one without it is closed. Needs the lock."""
+        """Check that a day's directory exists, and close the day if not. Requires the lock."""
         if (self._root / name).is_dir():
             return True
         if name in self._stores:
@@ -95,7 +92,7 @@ class Days:
         return False
 
     def _borrow(self, name: str) -> tuple[Store, int]:
-        """Return a day's environment, opened if need be, and its generation. Needs the lock."""
+        """Return a day's environment, opened if necessary, and generation. Requires the lock."""
         store = self._stores.get(name)
         if store is None:
             try:
@@ -119,15 +116,12 @@ class Days:
                 self._stores.pop(name).close()
 
     def generation(self, name: str) -> int | None:
-        """Return the generation of a day that is completely created; None when the disk has none."""
+        """Return the generation of a fully created day; None if it does not exist."""
         with self._lock:
             return self._generations[name] if self._is_on_disk(name) else None
 
     def set_aside(self, name: str, generation: int, cause: str) -> None:
-        """Continue without a damaged day, unless that generation is already gone.
-
-        The file is kept under another name.
-        """
+        """Move a corrupted day aside, unless that generation is already gone."""
         with self._lock:
             if generation == self._generations[name]:
                 self._set_aside(name, cause)
@@ -138,7 +132,7 @@ class Days:
         self.on_loss()
 
     def drop(self, name: str) -> None:
-        """Forget a day: its room is free again when this returns."""
+        """Delete a day. Its disk space is free when this returns."""
         path = self._root / f"{_DROPPED}{name}"
         shutil.rmtree(path, ignore_errors=True)
         with self._lock:
@@ -146,7 +140,7 @@ class Days:
         shutil.rmtree(path, ignore_errors=True)
 
     def _remove(self, name: str, target: Path) -> None:
-        """Close a day and rename its directory. Needs the lock."""
+        """Close a day and rename its directory. Requires the lock."""
         self._generations[name] += 1
         store = self._stores.pop(name, None)
         if store is not None and store not in self._users:
@@ -156,18 +150,18 @@ class Days:
             source.rename(target)
 
     def disk_bytes(self) -> dict[str, int]:
-        """Bytes that each day takes on disk, oldest first."""
+        """Return each day's disk usage in bytes, oldest first."""
         return {name: disk_bytes(self._root / name) for name in self.names()}
 
     def free_dead_readers(self) -> None:
-        """Give back the reader slots of processes that were killed; notices removed days too."""
+        """Release the reader slots of killed processes, and detect removed days."""
         with self._lock:
             for name, store in list(self._stores.items()):
                 if self._is_on_disk(name):
                     store.free_dead_readers()
 
     def close(self) -> None:
-        """Close all. Nothing may be lent."""
+        """Close all environments. None may be in use."""
         with self._lock:
             while self._stores:
                 self._stores.popitem()[1].close()
@@ -180,7 +174,7 @@ def _open(path: Path) -> Store:
 
 
 def name_aside(path: Path) -> Path:
-    """Return a free name for the directory of a damaged environment."""
+    """Return an unused name for the directory of a corrupted environment."""
     target = path.with_name(f"{DAMAGED}{path.name}")
     for number in count(2):
         if not target.exists():
@@ -190,11 +184,11 @@ def name_aside(path: Path) -> Path:
 
 
 def disk_bytes(directory: Path) -> int:
-    """Return the bytes that the files of a directory take on disk."""
+    """Return the disk usage of the files in a directory."""
     total = 0
     for path in directory.iterdir():
         try:
             total += path.stat().st_blocks * 512
         except FileNotFoundError:
-            continue  # removed meanwhile
+            continue  # removed concurrently
     return total

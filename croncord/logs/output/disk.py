@@ -1,13 +1,16 @@
-"""The output store on disk: an index environment and one block environment per day.
+"""On-disk log store: an index environment and one block environment per day.
 
-    index   jrn   sequence          -> what came in during one commit window
-            run   output            -> its row once it is sealed; the whole output when it is small
-            act   output            -> its row while it is not
-            cfg   name              -> format version, next journal sequence, days that have blocks
-    blocks  of a day: output, offset -> about 128 KiB of frames, compressed
+Tables of the index:
 
-Blocks are committed before the index. A crash between leaves some bytes in blocks and in the
-journal; the offset tells.
+- `jrn`: sequence -> the data received during one commit window
+- `run`: log key -> row of a sealed log, with the whole log inline if it is small
+- `act`: log key -> row of an unsealed log
+- `cfg`: name -> format version, next journal sequence, days that have blocks
+
+A day's `blocks` table maps log key and offset to about 128 KiB of compressed frames.
+
+Blocks are committed before the index. A crash in between leaves some bytes in both the blocks and
+the journal; their offsets identify the overlap.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -56,32 +59,35 @@ _NEXT = b"next"
 _FLOOR = b"floor"
 _DAY = b"day/"
 _NO_KEY = b"\xff"
-"""Comes after every key that is used."""
+"""Sorts after every real key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Batch:
-    """One commit."""
+    """The changes of one commit."""
 
     sequence: int
-    """Of the journal entry that `records` become."""
+    """Sequence number of the journal entry that holds `records`."""
     oldest_needed: int
-    """Journal entries below it have their bytes in blocks after this commit."""
+    """After this commit, the data of earlier journal entries is in blocks."""
     records: Sequence[Record] = ()
     blocks: Sequence[tuple[bytes, Block]] = ()
     rows: Sequence[tuple[bytes, LogRow]] = ()
     deleted: Sequence[bytes] = ()
-    """Done before anything else."""
+    """Logs to delete before any other change."""
     forgotten: Sequence[bytes] = ()
-    """Likewise, but their blocks stay: their whole day is about to be dropped."""
+    """Like `deleted`, but the blocks stay because their whole day is about to be dropped."""
     cut: Sequence[tuple[bytes, int]] = ()
-    """Likewise: blocks of an output from an offset on."""
+    """Logs whose blocks are deleted from an offset on, also before other changes."""
     floor: bytes = b""
-    """When given: nothing is held before this key, because there was no room."""
+    """If set, no log before this key is stored, for lack of disk space."""
 
 
 class Disk:
-    """Reads from any thread; `write` from one at a time. Raises StoreError when the disk refuses."""
+    """The log store's LMDB environments. Any thread may read; only one at a time may write.
+
+    Disk failures raise StoreError.
+    """
 
     def __init__(self, root: Path) -> None:
         root.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -108,7 +114,7 @@ class Disk:
             )
 
     def _move_unsealed(self) -> None:
-        """Bring rows to their table that the first version kept among the sealed ones."""
+        """Migrate the unsealed rows that the first version stored among the sealed ones."""
         with self.index.read() as reading:
             left = [key for key, row in reading.from_key(UNSEALED, _NOTHING) if not row]
         if left:
@@ -118,19 +124,19 @@ class Disk:
                     writing.delete(ROWS, raw_key)
 
     def write(self, batch: Batch) -> None:
-        """Commit; everything in the batch is durable when this returns. May be repeated."""
+        """Commit a batch durably. Idempotent."""
         try:
             self._write(batch)
         except DamagedError as error:
             if not error.is_file:
                 raise
-            self._write(batch)  # the damaged day was set aside; the rest goes into a new one
+            self._write(batch)  # the corrupted day was moved aside; write to a new one
 
     def make_room(self, batch: Batch) -> None:
-        """Commit deletions so that the next commit can use their room.
+        """Commit deletions so that the next commit can reuse their space.
 
-        LMDB reuses pages two commits after they were freed. On a full disk there would be no
-        second one: it would have to come before the pages that it needs are free.
+        LMDB reuses pages two commits after they were freed. On a full disk, the second commit would
+        itself need those pages, so it is made here without data.
         """
         self.write(batch)
         for day in {day_of(raw_key) for raw_key in batch.deleted}:
@@ -147,8 +153,8 @@ class Disk:
             for raw_key in (*batch.deleted, *batch.forgotten):
                 index.delete(ROWS, raw_key)
                 index.delete(UNSEALED, raw_key)
-            # In order, and each row where it stays: pages that are split in the middle, because
-            # rows come out of order or grow, stay half empty.
+            # Insert rows in key order and in their final table. Rows that arrive out of order or
+            # grow split pages in the middle, which leaves them half empty.
             for raw_key, row in sorted(batch.rows, key=lambda item: item[0]):
                 table, other = (ROWS, UNSEALED) if row.sealed else (UNSEALED, ROWS)
                 index.put(table, raw_key, pack_row(row))
@@ -178,7 +184,8 @@ class Disk:
                 except DamagedError:
                     raise
                 except StoreError:
-                    # Hardly any room: one by one some fit, and need no more when this is repeated.
+                    # The disk is nearly full. Some blocks may fit one by one, and those need no
+                    # more space on a retry.
                     for one in encoded:
                         _put_blocks(store, [one])
 
@@ -194,45 +201,44 @@ class Disk:
                         writing.delete_prefix(BLOCKS, raw_key, first=first)
 
     def next_sequence(self) -> int:
-        """Return the sequence of the next journal entry; it never goes back."""
+        """Return the next journal sequence number, which never decreases."""
         with self.index.read() as reading:
             value = reading.get(SETTINGS, _NEXT)
         return 0 if value is None else unpack_number(value)
 
     def floor(self) -> bytes:
-        """Return the key before which nothing is held because there was no room."""
+        """Return the key before which no log is stored for lack of disk space."""
         with self.index.read() as reading:
             return reading.get(SETTINGS, _FLOOR) or b""
 
     def has_vanished(self, day: str) -> bool:
-        """Whether blocks were written to a day whose directory no longer exists."""
+        """Check whether blocks were written to a day whose directory no longer exists."""
         with self.index.read() as reading:
             had_blocks = reading.get(SETTINGS, _DAY + day.encode()) is not None
         return had_blocks and not (self.root / day).is_dir()
 
     def journal(self) -> list[tuple[int, bytes]]:
-        """Return the journal's entries with their sequence, oldest first."""
+        """Return the journal entries with their sequence numbers, oldest first."""
         with self.index.read() as reading:
             return [(unpack_number(key), value) for key, value in reading.from_key(JOURNAL, b"")]
 
     def row(self, raw_key: bytes) -> LogRow | None:
-        """Return what the index holds of an output."""
         with self.index.read() as reading:
             value = row_value(reading, raw_key)
         return None if value is None else unpack_row(value)
 
     def packed_rows(self, raw_keys: Iterable[bytes]) -> list[bytes | None]:
-        """Return the rows of many outputs as stored, from one look at the index."""
+        """Return the packed rows of many logs, read in one transaction."""
         with self.index.read() as reading:
             return [row_value(reading, raw_key) for raw_key in raw_keys]
 
     def unsealed(self) -> list[bytes]:
-        """Keys of the outputs that were begun and not sealed."""
+        """Return the keys of the unsealed logs."""
         with self.index.read() as reading:
             return [key for key, _ in reading.from_key(UNSEALED, _NOTHING)]
 
     def has_blocks(self, raw_key: bytes) -> bool:
-        """Whether there are blocks of an output, sound or not."""
+        """Check whether a log has any blocks, intact or not."""
         with self.days.existing(day_of(raw_key)) as store:
             if store is None:
                 return False
@@ -241,7 +247,6 @@ class Disk:
         return first is not None and first[0].startswith(raw_key)
 
     def blocks_end(self, raw_key: bytes) -> Position:
-        """Return where the blocks of an output end."""
         with self.days.existing(day_of(raw_key)) as store:
             if store is None:
                 return Position()
@@ -253,11 +258,11 @@ class Disk:
         return _end_of(block_offset(last[0]), header)
 
     def read(self, raw_key: bytes, offset: int, limit: int) -> tuple[int, bytes]:
-        """Return framed bytes in blocks from the block that holds `offset` on, and its offset.
+        """Return the offset of the block that contains `offset`, and the frames from there.
 
-        At least one block when there is one, then more up to `limit` bytes, as far as they follow
-        each other and are sound. The transaction is over before anything is decompressed. Raises
-        DamagedError when the first one is damaged.
+        It reads at least one block if there is one, then further contiguous, intact blocks up to
+        `limit` bytes. Decompression happens after the transaction. Raises DamagedError if the first
+        block is corrupted.
         """
         values: list[bytes] = []
         start = offset
@@ -285,11 +290,11 @@ class Disk:
             except DamagedError:
                 if not pieces:
                     raise
-                break  # who reads on from there is told
+                break  # the next read raises the error
         return start, b"".join(pieces)
 
     def sound_from(self, raw_key: bytes, offset: int) -> int | None:
-        """Return the offset of the first sound block that begins at `offset` or later."""
+        """Return the offset of the first intact block that starts at or after `offset`."""
         key = block_key(raw_key, offset)
         with self.days.existing(day_of(raw_key)) as store:
             if store is None:
@@ -307,7 +312,7 @@ class Disk:
                     return block_offset(found[0])
 
     def first_damage(self, raw_key: bytes, size: int) -> int:
-        """Return where an output stops being sound, at most `size`; it is read for that."""
+        """Read a log and return the length of its intact prefix, at most `size`."""
         offset = 0
         while offset < size:
             try:
@@ -320,16 +325,15 @@ class Disk:
         return offset
 
     def count_sealed(self) -> int:
-        """Return how many outputs are sealed."""
         with self.index.read() as reading:
             return reading.count(ROWS)
 
     def file_bytes(self) -> int:
-        """Return what the index and all days take on disk."""
+        """Return the disk usage of the index and all days."""
         return disk_bytes(self.root / "index") + sum(self.days.disk_bytes().values())
 
     def outputs(self, first: bytes = b"", limit: int = 1000) -> list[tuple[bytes, bytes]]:
-        """Return keys and packed rows in order, from the first key not below `first`."""
+        """Return keys and packed rows in order, starting at `first`."""
         with self.index.read() as reading:
             return list(islice(row_values(reading, first), limit))
 
@@ -350,23 +354,23 @@ class Disk:
         return block_offset(key) if lines > 0 else 0
 
     def free_dead_readers(self) -> None:
-        """Give back what programs that were killed while reading still hold."""
+        """Release the reader slots of killed processes."""
         self.index.free_dead_readers()
         self.days.free_dead_readers()
 
     def close(self) -> None:
-        """Close all environments. Nothing may be reading or writing."""
+        """Close all environments. No read or write may be in progress."""
         self.days.close()
         self.index.close()
 
 
 def row_value(reading: Reading, raw_key: bytes) -> bytes | None:
-    """Return the packed row of an output, sealed or not."""
+    """Return a log's packed row, sealed or not."""
     return reading.get(ROWS, raw_key) or reading.get(UNSEALED, raw_key) or None
 
 
 def row_values(reading: Reading, first: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield keys and packed rows in order, sealed or not, from the first key not below `first`."""
+    """Yield keys and packed rows in order, sealed or not, starting at `first`."""
     return merge(reading.from_key(ROWS, first), reading.from_key(UNSEALED, first))
 
 
@@ -387,12 +391,12 @@ def _put_blocks(store: Store, encoded: Sequence[tuple[bytes, bytes]]) -> None:
 
 
 def pack_inline(data: bytes) -> bytes:
-    """Return a small output as its row holds it."""
+    """Compress a small log for storage in its index row."""
     return compress(data) if data else b""
 
 
 def unpack_inline(row: LogRow) -> bytes:
-    """Return the small output in a row. Raises DamagedError when it is damaged."""
+    """Return the log stored inline in a row. Raises DamagedError."""
     return decompress(row.inline, row.size) if row.inline else b""
 
 

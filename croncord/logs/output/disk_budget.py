@@ -1,8 +1,8 @@
-"""Whether there is room on this node for more output: looked up before it is written.
+"""Disk budget for run logs, checked before writing.
 
-Output may take so much of the disk, and a part of the disk stays free whatever happens. Retention gives
-up the oldest days before that (`croncord.logs.retention`); what it cannot give up, because the newest
-day alone is too large or others fill the disk, is where output is dropped. Nobody waits for room.
+Logs are limited to a share of the disk, and some space always stays free. Retention deletes the
+oldest days before the limit is reached. If that is not enough, because the newest day alone is too
+large or other programs fill the disk, new log data is dropped. Writers never wait for space.
 """
 
 import os
@@ -12,20 +12,20 @@ from typing import Final
 from croncord.logs.output.disk import Disk
 
 FRACTION: Final = 0.5
-"""Of the file system, for output, unless the node was told how much."""
+"""Default share of the file system for logs."""
 EARLY: Final = 0.9
-"""Retention gives up days from this share of the budget on."""
+"""Share of the budget at which retention starts deleting days."""
 FREE_FRACTION: Final = 0.01
 FREE_BYTES: Final = 512 * 1024 * 1024
-"""The smaller of the two stays free. A node that is so short of room claims no runs any more."""
+"""The smaller of the two stays free. A node with less free space stops claiming runs."""
 LOOK_SECONDS: Final = 1.0
 
 
 class Budget:
-    """The room for output on one node's disk. Any thread may ask."""
+    """One node's disk budget for logs. Callable from any thread."""
 
     def __init__(self, disk: Disk, bytes_max: int = 0) -> None:
-        """`bytes_max` 0 is half of the file system."""
+        """`bytes_max` is the limit; 0 means half of the file system."""
         self._disk = disk
         self._bytes_max = bytes_max
         self._shortage = ""
@@ -33,12 +33,11 @@ class Budget:
 
     @property
     def bytes_max(self) -> int:
-        """So much output may take of the disk."""
         room = os.statvfs(self._disk.root)
         return self._bytes_max or int(room.f_frsize * room.f_blocks * FRACTION)
 
     def shortage(self) -> str:
-        """Return why there is no room for more output, empty when there is; at most a second old."""
+        """Return why there is no space for logs, or "" if there is. Cached for one second."""
         now = time.monotonic()
         if now >= self._look_at:
             self._shortage = self._look()
@@ -46,7 +45,7 @@ class Budget:
         return self._shortage
 
     def look_again(self) -> None:
-        """Forget what was found: something was deleted."""
+        """Invalidate the cached result after a deletion."""
         self._look_at = 0.0
 
     def _look(self) -> str:

@@ -1,7 +1,7 @@
-"""The journal: what came in during one commit window, of all outputs, as one value. Pure.
+"""Log journal format: one entry for the data of all logs in one commit window. Pure.
 
-An entry holds records back to back, compressed together. A record is a part of one output that is
-not in a block yet.
+An entry is a sequence of records, compressed together. A record is a part of one log that is not in
+a block yet.
 """
 
 import struct
@@ -16,7 +16,7 @@ _RECORD = struct.Struct(f">{KEY_BYTES}sQQI")
 
 
 class Record(NamedTuple):
-    """Whole frames of one output, and where they stand."""
+    """Complete frames of one log, and their position."""
 
     raw_key: bytes
     offset: int
@@ -25,7 +25,6 @@ class Record(NamedTuple):
 
 
 def encode_entry(records: Iterable[Record]) -> bytes:
-    """Return an entry as stored."""
     parts: list[bytes] = []
     for record in records:
         size = len(record.data)
@@ -36,7 +35,7 @@ def encode_entry(records: Iterable[Record]) -> bytes:
 
 
 def decode_entry(value: bytes) -> list[Record]:
-    """Return the records of an entry. Raises DamagedError when it is damaged."""
+    """Return the records of an entry. Raises DamagedError."""
     records: list[Record] = []
     try:
         raw = decompress(value[_LENGTH.size :], _LENGTH.unpack_from(value)[0])

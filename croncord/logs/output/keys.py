@@ -1,7 +1,7 @@
-"""Keys and rows of the output store, as bytes. Pure.
+"""Binary encoding of the log store's keys and index rows. Pure.
 
-An output's key is the 15 bytes of its run id and its attempt in two bytes. The first six bytes of a
-run id are the run's nominal time, so keys sort by time and tell the day they belong to.
+A log's key is its run ID (15 bytes) and attempt (2 bytes). The first six bytes of a run ID are the
+scheduled time, so keys sort by time and determine their day.
 """
 
 import base64
@@ -32,37 +32,36 @@ _U64 = struct.Struct(">Q")
 
 
 class LogRow(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """What the index holds of one output."""
+    """The index row of one log."""
 
     started_ms: int
     journal_from: int
-    """Journal entries below this sequence belong to a deleted output of the same key."""
+    """Journal entries below this sequence belong to a deleted log with the same key."""
     sealed: bool = False
     size: int = 0
-    """Framed bytes, once sealed."""
+    """Size including frame headers; set when the log is sealed."""
     source_end: int = 0
-    """Where its writer would go on, once sealed."""
+    """The writer's next source offset; set when the log is sealed."""
     info: LogInfo = LogInfo()
     inline: bytes = b""
-    """The whole output, packed, when it is small."""
+    """The whole log, compressed, if it is small."""
     fenced: bool = False
-    """Nothing is taken from its writer any more: it was counted when the output was recovered."""
+    """Whether its writer's data is rejected, because the log was measured during recovery."""
 
 
 _row_encoder = msgspec.msgpack.Encoder()
 _row_decoder = msgspec.msgpack.Decoder(LogRow)
 _CHECKED = struct.Struct(">BI")
 _MARK = 0xC1
-"""No msgpack value begins so: it tells a row with a checksum from what was written before."""
+"""Never starts a msgpack value, so it distinguishes checksummed values from the older format."""
 
 
 def pack_row(row: LogRow) -> bytes:
-    """Return the row as stored."""
     return with_check(_row_encoder.encode(row))
 
 
 def unpack_row(data: bytes) -> LogRow:
-    """Return the row. Raises DamagedError when it is damaged."""
+    """Decode an index row. Raises DamagedError."""
     body = without_check(data)
     try:
         return _row_decoder.decode(body)
@@ -71,12 +70,12 @@ def unpack_row(data: bytes) -> LogRow:
 
 
 def with_check(body: bytes) -> bytes:
-    """Return a msgpack value with a checksum in front: LMDB has none."""
+    """Prefix a msgpack value with a checksum, since LMDB has none."""
     return _CHECKED.pack(_MARK, zlib.crc32(body)) + body
 
 
 def without_check(data: bytes) -> bytes:
-    """Return what `with_check` was given. Raises DamagedError when it is not that any more."""
+    """Verify and strip the checksum that `with_check` added. Raises DamagedError."""
     if data[:1] != bytes([_MARK]):
         return data
     body = data[_CHECKED.size :]
@@ -86,7 +85,7 @@ def without_check(data: bytes) -> bytes:
 
 
 def pack_run(run_id: str) -> bytes:
-    """Return the 15 bytes of a run id. Raises Invalid when it is none."""
+    """Encode a run ID as 15 bytes. Raises Invalid if it is malformed."""
     if not _RUN_ID.fullmatch(run_id):
         text = "must be a run ID of 24 characters (0-9, a-v)"
         raise Invalid([FieldError("run", text)], hint="Copy the ID from a list of runs.")
@@ -95,20 +94,20 @@ def pack_run(run_id: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def pack(key: LogKey) -> bytes:
-    """Return the key as stored, 17 bytes. Raises Invalid when no output can have it."""
+    """Encode a log key as 17 bytes. Raises Invalid for a bad run ID or attempt."""
     if not 0 <= key.attempt <= ATTEMPT_MAX:
         raise Invalid([FieldError("attempt", f"must be between 0 and {ATTEMPT_MAX}")])
     return pack_run(key.run_id) + key.attempt.to_bytes(2, "big")
 
 
 def unpack(raw: bytes) -> LogKey:
-    """Return the key that `pack` made these bytes of."""
+    """Decode a key that `pack` encoded."""
     run_id = base64.b32hexencode(raw[:-2]).decode().lower()
     return LogKey(run_id, int.from_bytes(raw[-2:], "big"))
 
 
 def day_of(raw: bytes) -> str:
-    """Return the name of the block environment of that output's UTC day, `blocks-YYYYMMDD`."""
+    """Return the name of the block environment for a log's UTC day, `blocks-YYYYMMDD`."""
     stamp = min(int.from_bytes(raw[:_STAMP_BYTES], "big"), _LAST_MILLISECOND)
     return _name_of_day(stamp // 86_400_000)
 
@@ -119,33 +118,30 @@ def _name_of_day(since_1970: int) -> str:
 
 
 def day_start(name: str, *, days_later: int = 0) -> bytes:
-    """Return a key not above any output of the day that an environment is named after."""
+    """Return the lower key bound of the day that the environment `name` holds."""
     start = datetime.strptime(name, "blocks-%Y%m%d").replace(tzinfo=UTC)
     start += timedelta(days=days_later)
     return max(0, (start - _EPOCH) // timedelta(milliseconds=1)).to_bytes(_STAMP_BYTES, "big")
 
 
 def is_day(name: str) -> bool:
-    """Whether that is the name of a block environment."""
+    """Check whether `name` is the name of a block environment."""
     return _DAY.fullmatch(name) is not None
 
 
 def pack_number(number: int) -> bytes:
-    """Return a number as a key that sorts like it, 8 bytes."""
+    """Encode a number as an 8-byte key that sorts numerically."""
     return _U64.pack(number)
 
 
 def unpack_number(data: bytes) -> int:
-    """Return the number that `pack_number` made these bytes of."""
     value: int = _U64.unpack(data)[0]
     return value
 
 
 def block_key(raw: bytes, offset: int) -> bytes:
-    """Return the key of the block of that output that begins at that offset."""
     return raw + _U64.pack(offset)
 
 
 def block_offset(key: bytes) -> int:
-    """Return the offset in a block's key."""
     return unpack_number(key[KEY_BYTES:BLOCK_KEY_BYTES])

@@ -1,12 +1,11 @@
-"""An output while it is written: its last bytes in memory.
+"""In-memory tail of a log that is being written.
 
-Used on the event loop's thread only, so it needs no lock; what is handed to the writer's thread is
-immutable. Everything kept is whole frames: the beginning of a frame waits in `_partial`, is not
-readable and does not count as held.
+It is used only on the event loop's thread and passes only immutable data to the writer thread, so
+it needs no lock. Only complete frames are stored: an incomplete frame waits in `_partial`, and is
+neither readable nor counted.
 
-Positions come in two counts. *Offsets* are those of the stored stream. The *source* count is that
-of whoever feeds it; the two differ once output had to be dropped, because a gap frame stands for
-what was left out.
+*Offsets* are positions in the stored stream, and *source* offsets are positions in the producer's
+stream. They differ once data has been dropped, because a gap frame replaces it.
 """
 
 import asyncio
@@ -20,7 +19,7 @@ from croncord.protocol.log_frames import END, SYSTEM, Frame, decode_frames, enco
 
 
 class LiveLog:
-    """The end of one output. `tail` is what is not in blocks yet; older bytes are on disk only."""
+    """One active log. `tail` holds the data that is not in blocks yet; the rest is on disk."""
 
     def __init__(self, raw_key: bytes, row: LogRow, held: Position, tally: Tally) -> None:
         self.raw_key = raw_key
@@ -31,50 +30,52 @@ class LiveLog:
         self.tail: list[Chunk] = []
         self.end = held.offset
         self.handed_over = held.offset
-        """Bytes before it were given to the writer."""
+        """Offset up to which data was passed to the writer thread."""
         self.first_entry: int | None = None
-        """The oldest journal entry that the tail needs after a crash."""
+        """The oldest journal entry needed to recover the tail after a crash."""
         self.tail_since: float | None = None
-        """When the oldest byte of the tail came, on the loop's clock."""
+        """Event loop time at which the oldest byte of the tail arrived."""
         self.finished = False
-        """Nothing more will come: it is sealed, or about to be."""
+        """Whether the log is sealed or about to be."""
         self.resting = False
-        """Nobody feeds it at present: it leaves memory with the next commit."""
+        """Whether the log is idle and is evicted from memory with the next commit."""
         self.behind = False
-        """Its run is over and other nodes have more of it."""
+        """Whether the run has ended and other nodes have more of the log."""
         self.is_own = False
-        """A process of this node writes it."""
+        """Whether a process on this node is writing the log."""
         self.is_fenced = False
-        """Its writer was declared lost: nothing is taken from there any more."""
+        """Whether writes are rejected because the writing node was declared lost."""
         self.durable_bytes = held.bytes
-        """Output that a crash of this node cannot take away."""
+        """Log bytes that survive a crash of this node."""
         self._source = held.source
         self._partial = b""
         self.dropped_bytes = 0
-        """All output that was left out, for want of room."""
+        """Total log bytes dropped for lack of disk space."""
         self._untold_bytes = 0
         self._changed = asyncio.Event()
 
     @property
     def taken(self) -> int:
-        """Where the feeder goes on, in its own count."""
+        """The source offset at which the producer continues."""
         return self._source + len(self._partial)
 
     @property
     def is_ending(self) -> bool:
-        """Whether it leaves memory with the next commit."""
+        """Whether the log is evicted from memory with the next commit."""
         return self.finished or self.resting
 
     @property
     def source_end(self) -> int:
-        """The end of what is held, in the feeder's count."""
+        """The source offset after the last complete frame."""
         return self._source
 
     def feed(self, source: int, data: bytes, *, drop: str = "") -> int:
-        """Take bytes that stand at `source` in the feeder's count; what is known is ignored.
+        """Append data that starts at the source offset `source`; return the bytes added.
 
-        With `drop`, a reason, output is counted and left out; a remark tells where that begins and
-        a gap how much it was. The end frame is always kept. Returns the bytes added. Raises Conflict when bytes before these are missing.
+        Data that was already received is ignored. If `drop` gives a reason, the data is counted and
+        discarded: a system message marks the start and a gap frame records the size. The end frame
+        is always kept. Raises Conflict if earlier bytes are missing, or the log is closed or
+        fenced.
         """
         known = self.taken - source
         if known < 0:
@@ -143,7 +144,7 @@ class LiveLog:
         self._add(frames, gap, 0)
 
     def finish(self) -> None:
-        """Nothing more will be fed: write down what was dropped last."""
+        """Close the log, adding a gap frame for any data that was dropped last."""
         if self._untold_bytes:
             self._note_gap(0)
         self._partial = b""
@@ -151,9 +152,9 @@ class LiveLog:
         self.announce()
 
     def read(self, offset: int, limit: int) -> bytes:
-        """Return up to about `limit` framed bytes from an offset in the tail.
+        """Return about `limit` bytes of frames at most, from an offset in the tail.
 
-        Raises Invalid when no frame begins there.
+        Raises Invalid if `offset` is not a frame boundary.
         """
         pieces: list[bytes] = []
         size = 0
@@ -166,14 +167,14 @@ class LiveLog:
         return b"".join(pieces)
 
     def _chunk_at(self, offset: int) -> int:
-        """Index of the chunk that holds the offset; readers are near the end, so from there."""
+        """Return the index of the chunk at `offset`. Searches from the end, where readers are."""
         index = len(self.tail)
         while index and self.tail[index - 1].end > offset:
             index -= 1
         return index
 
     def hand_over(self) -> list[Chunk]:
-        """Return what the writer has not seen, and make one chunk of the small ones."""
+        """Return the chunks not yet passed to the writer thread, merging small ones."""
         first = len(self.tail)
         while first and self.tail[first - 1].offset >= self.handed_over:
             first -= 1
@@ -182,15 +183,15 @@ class LiveLog:
         return self.tail[first:]
 
     def forget_before(self, position: Position) -> None:
-        """Blocks up to there are on disk: free the memory."""
+        """Free the chunks before `position`, which are now in blocks on disk."""
         self.blocks_end = position
         self.tail = [chunk for chunk in self.tail if chunk.offset >= position.offset]
 
     def announce(self) -> None:
-        """Wake who waits for a change."""
+        """Wake the tasks that are waiting in `change`."""
         self._changed.set()
         self._changed = asyncio.Event()
 
     async def change(self) -> None:
-        """Return when bytes were added, or it was sealed or let go."""
+        """Wait until the log grows, is sealed or is evicted."""
         await self._changed.wait()

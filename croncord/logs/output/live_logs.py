@@ -1,6 +1,6 @@
-"""All outputs that are being written here, and what of them goes into the next commit.
+"""The logs being written on this node, and the assembly of the next commit.
 
-Used on the event loop's thread only.
+Used only on the event loop's thread.
 """
 
 from collections.abc import Callable
@@ -16,11 +16,11 @@ from croncord.logs.output.keys import LogRow
 from croncord.logs.output.live import LiveLog
 
 TAIL_AGE_SECONDS: Final = 10.0
-"""A tail older than this becomes a block, so that the journal stays short."""
+"""A tail older than this is written as a block, to keep the journal short."""
 
 
 class _Cut(NamedTuple):
-    """What becomes of an output once the batch in flight is on disk."""
+    """The update to apply to a log once the in-flight batch is on disk."""
 
     log: LiveLog
     blocks_end: Position
@@ -30,10 +30,10 @@ class _Cut(NamedTuple):
 
 
 class LiveLogs:
-    """Turns what came in into batches, one in flight at a time."""
+    """Groups incoming log data into batches, with one in flight at a time."""
 
     def __init__(self, sequence: int, now: Callable[[], float]) -> None:
-        """Take the next journal sequence and a clock in seconds that only grows."""
+        """`sequence` is the next journal sequence; `now` is a monotonic clock in seconds."""
         self._logs: dict[bytes, LiveLog] = {}
         self._rows: dict[bytes, LogRow] = {}
         self._deleted: list[bytes] = []
@@ -48,34 +48,33 @@ class LiveLogs:
         self.unwritten_bytes = 0
         """Bytes in memory that are not on disk in any form."""
         self.dropped_bytes = 0
-        """Output that was dropped for want of room."""
+        """Log bytes dropped for lack of disk space."""
 
     def get(self, raw_key: bytes) -> LiveLog | None:
-        """Return a live output."""
         return self._logs.get(raw_key)
 
     def own(self) -> list[bytes]:
-        """Return the keys of those that processes of this node write."""
+        """Return the keys of the logs that processes on this node are writing."""
         return [raw_key for raw_key, log in self._logs.items() if log.is_own]
 
     def new_row(self, started_ms: int) -> LogRow:
-        """Return the row of an output that begins now, and note it with the next commit."""
+        """Return the index row for a log that starts now."""
         return LogRow(started_ms=started_ms, journal_from=self._sequence)
 
     def add(self, log: LiveLog, *, is_new: bool) -> None:
-        """Begin one; `is_new` when the index has no row of it."""
+        """Register a log; `is_new` means that it has no index row yet."""
         self._logs[log.raw_key] = log
         if is_new:
             self._rows[log.raw_key] = log.row
 
     def add_whole(self, log: LiveLog) -> None:
-        """Begin one of which all is there, and seal it with the next commit."""
+        """Register a complete log and seal it with the next commit."""
         self.add(log, is_new=True)
         log.finish()
         self.unwritten_bytes += log.end
 
     def feed(self, log: LiveLog, source: int, data: bytes, *, drop: str = "") -> None:
-        """Add bytes to one; see `LiveLog.feed`."""
+        """Append data to a log; see `LiveLog.feed`."""
         before = log.dropped_bytes
         self.unwritten_bytes += log.feed(source, data, drop=drop)
         self.dropped_bytes += log.dropped_bytes - before
@@ -83,13 +82,13 @@ class LiveLogs:
             log.tail_since = self._now()
 
     def finish(self, log: LiveLog) -> None:
-        """Nothing more will come for it: seal it with the next commit."""
+        """Close a log and seal it with the next commit."""
         before = log.end
         log.finish()
         self.unwritten_bytes += log.end - before
 
     def delete(self, raw_key: bytes, *, with_day: bool = False) -> None:
-        """Forget one with the next commit; `with_day` when its whole day is dropped after that."""
+        """Delete a log with the next commit; `with_day` if its whole day is dropped afterwards."""
         self._rows.pop(raw_key, None)
         (self._forgotten if with_day else self._deleted).append(raw_key)
         log = self._logs.pop(raw_key, None)
@@ -98,25 +97,25 @@ class LiveLogs:
             log.announce()
 
     def cut_back(self, raw_key: bytes, row: LogRow, offset: int) -> None:
-        """Keep of a sealed one only what stands before `offset`, with the next commit."""
+        """Truncate a sealed log at `offset` with the next commit."""
         self._cuts.append((raw_key, offset))
         self._rows[raw_key] = LogRow(started_ms=row.started_ms, journal_from=self._sequence)
 
     def fence(self, log: LiveLog) -> None:
-        """Take nothing more from its writer, and write that down with the next commit."""
+        """Reject further data from the log's writer, and persist that with the next commit."""
         log.is_fenced = True
         log.row = msgspec.structs.replace(log.row, fenced=True)
         self._rows[log.raw_key] = log.row
 
     def note_floor(self, first: bytes) -> None:
-        """Write down, with the next commit, before which key nothing is held."""
+        """Persist with the next commit that no log before the key `first` is stored."""
         self._floor = first
 
     def relief(self) -> Batch | None:
-        """Return the deletions that wait: they go in while the disk takes nothing else.
+        """Return the pending deletions, to be committed while other writes fail.
 
-        They are done once more with the next commit, since the one that was refused may hold
-        bytes of the same outputs.
+        They are repeated with the next commit, because the failed batch may hold data of the same
+        logs.
         """
         if not (self._deleted or self._forgotten or self._deleting):
             return None
@@ -128,16 +127,16 @@ class LiveLogs:
         )
 
     def is_deleted(self, raw_key: bytes) -> bool:
-        """Whether what the disk says about it no longer counts."""
+        """Check whether the log has a pending deletion, which overrides what is on disk."""
         return any(raw_key in keys for keys in (self._deleted, self._forgotten, self._deleting))
 
     def announce(self) -> None:
-        """Wake everybody who waits for a change."""
+        """Wake the tasks that are waiting for a change to any log."""
         for log in self._logs.values():
             log.announce()
 
     def collect(self) -> Batch | None:
-        """Return the next commit, None when nothing waits."""
+        """Return the next batch to commit; None if nothing is pending."""
         rows, self._rows = self._rows, {}
         deleted, self._deleted = self._deleted, []
         forgotten, self._forgotten = self._forgotten, []
@@ -148,7 +147,7 @@ class LiveLogs:
         blocks: list[tuple[bytes, Block]] = []
         for log in self._logs.values():
             if not (log.is_ending or log.end > log.handed_over or self._is_old(log)):
-                continue  # nothing has come, as in most of many that run at once
+                continue  # no new data, the common case with many concurrent runs
             self._in_flight_bytes += log.end - log.handed_over
             new = log.hand_over()
             cut, rest, end = self._cut(log)
@@ -202,13 +201,13 @@ class LiveLogs:
             log.first_entry = self._sequence
 
     def settle(self) -> None:
-        """Let go of what need not stay in memory, now that the batch in flight is on disk."""
+        """Free memory after the in-flight batch has been committed."""
         self.unwritten_bytes -= self._in_flight_bytes
         self._in_flight_bytes = 0
         for log, end, is_last, is_sealed, output_bytes in self._in_flight:
             log.forget_before(end)
             log.durable_bytes = output_bytes
-            # One that was sealed while the batch was written is not sealed on disk before the next.
+            # A log sealed while the batch was in flight is sealed on disk only by the next batch.
             is_settled = log.end == log.handed_over and log.finished == is_sealed
             if is_last and log.is_ending and is_settled:
                 if self._logs.get(log.raw_key) is log:

@@ -1,6 +1,6 @@
-"""The outputs that this node holds: written by its own runs, or copied from other nodes.
+"""The logs on this node, written by its own runs or copied from other nodes.
 
-This is the writing half: begin, append, seal, delete. The reading half is in `croncord.logs.output.local_reader`.
+This is the write side: begin, append, seal and delete. `HeldLogs` is the read side.
 """
 
 import asyncio
@@ -28,19 +28,19 @@ from croncord.logs.start_check import check_before_open, mark_closed, mark_open
 from croncord.protocol.ports import LogKey, LogStatus
 
 ROOM_BYTES: Final = 32 * 1024 * 1024
-"""So much may wait for the disk. Beyond it feeders wait, or drop when the disk refuses."""
+"""Write buffer limit. Beyond it, producers wait, or data is dropped if disk writes are failing."""
 SEAL_PATIENCE_SECONDS: Final = 10.0
-"""A seal is answered after that long even when the disk still refuses."""
+"""Sealing returns after this long even if disk writes are still failing."""
 
 DELETED_AT_ONCE: Final = 200
-"""So many outputs are deleted in one commit, which takes about a millisecond."""
+"""Logs deleted per commit, which takes about a millisecond."""
 
 _ROOM_POLL_SECONDS = 0.05
 _log = logging.getLogger(__name__)
 
 
 class LocalLogs(HeldLogs):
-    """Outputs on this node's disk, the newest bytes in memory. Called on the event loop."""
+    """Logs on this node's disk, with the newest bytes in memory. Event loop only."""
 
     def __init__(
         self,
@@ -87,11 +87,10 @@ class LocalLogs(HeldLogs):
         retry_seconds: float = RETRY_SECONDS,
         disk_bytes: int = 0,
     ) -> "LocalLogs":
-        """Open the directory and recover what a crash left. Raises StoreError.
+        """Open the store and run crash recovery. Raises StoreError.
 
-        `disk_bytes` is the room for output on disk; 0 for half of the file system.
-        What cannot be recovered because the disk is full is tried again before anything is
-        written.
+        `disk_bytes` is the disk budget for logs; 0 means half of the file system. If recovery fails
+        because the disk is full, it is retried before the next write.
         """
 
         def prepare() -> tuple[Disk, bool]:
@@ -114,7 +113,7 @@ class LocalLogs(HeldLogs):
         )
 
     def _commit(self, batch: Batch) -> None:
-        """Write a batch, in the writer's thread; the journal of an earlier life comes first."""
+        """Write a batch in the writer's thread, after any deferred crash recovery."""
         if not self._is_recovered:
             recover(self._disk)
             self._is_recovered = True
@@ -136,7 +135,7 @@ class LocalLogs(HeldLogs):
         return delete
 
     async def close(self) -> None:
-        """Make everything durable and close. What is being written goes on after the next open."""
+        """Flush and close the store. Unsealed logs can be continued after the next open."""
         self.closing = True
         self._live.announce()
         self._housekeeping.cancel()
@@ -149,7 +148,7 @@ class LocalLogs(HeldLogs):
 
     @property
     def failure(self) -> StoreError | None:
-        """Why the disk refuses writes at present."""
+        """The current write error, if any."""
         return self._writer.failure
 
     async def begin(
@@ -161,12 +160,13 @@ class LocalLogs(HeldLogs):
         is_own: bool = False,
         repairs: bool = False,
     ) -> int:
-        """Begin an output or continue one; returns where its feeder goes on.
+        """Start or continue a log; return the source offset at which to append.
 
-        `behind` says that other nodes have more of it than this one, `is_own` that a process of
-        this node writes it. What turns out to be damaged is thrown away: the feeder goes on at 0.
-        Raises Conflict when it is fenced, unless it `repairs` what was agreed, and StoreError while
-        what an earlier life left of it cannot be recovered because the disk is full.
+        `behind` means that other nodes have more of it, `is_own` that a process on this node writes
+        it. A corrupted log is discarded and restarts at 0.
+
+        Raises Conflict if the log is fenced, unless `is_own` or `repairs` is set. Raises StoreError
+        if its crash recovery is still pending because the disk is full.
         """
         raw_key = pack(key)
         async with self._beginning:
@@ -180,14 +180,14 @@ class LocalLogs(HeldLogs):
                 if row is not None and not self._is_recovered:
                     raise self.failure or StoreError("the disk is full", hint="Free up disk space.")
                 is_new = row is None
-                # Blocks without a row are what is left when the index was lost.
+                # Blocks without a row are left over from a lost index.
                 if row is not None or self._has_blocks(raw_key):
                     live = await self._continued(raw_key, row or self._live.new_row(started_ms))
                 if live is None:
                     is_new = True
                     live = LiveLog(raw_key, self._live.new_row(started_ms), Position(), Tally())
                 self._live.add(live, is_new=is_new)
-                self._damage.mended(raw_key)  # what is there was read through just now
+                self._damage.mended(raw_key)  # any stored data was just verified
             if live.row.fenced and not (is_own or repairs):
                 raise _fenced(key)
             live.is_fenced = False
@@ -198,7 +198,7 @@ class LocalLogs(HeldLogs):
     def _has_blocks(self, raw_key: bytes) -> bool:
         try:
             return self._disk.has_blocks(raw_key)
-        except DamagedError:  # told when they are read through
+        except DamagedError:  # reported when the blocks are replayed
             return True
 
     async def _continued(self, raw_key: bytes, row: LogRow) -> LiveLog | None:
@@ -212,14 +212,14 @@ class LocalLogs(HeldLogs):
         return LiveLog(raw_key, row, held, tally)
 
     async def append(self, key: LogKey, source: int, data: bytes, *, may_drop: bool) -> int:
-        """Add bytes that stand at `source` in the feeder's count; returns where it goes on.
+        """Append data at the source offset `source`; return the next source offset.
 
-        While the disk cannot keep up it waits. While the disk refuses and memory is used up, and
-        while this node has no room for more output, it drops and counts, or raises StoreError
-        without `may_drop`. Raises Conflict when bytes before these are missing or the output is
-        sealed, NotFound when it was not begun.
+        Waits while the disk cannot keep up. If the disk budget is used up, or writes fail and the
+        buffer is full, the data is dropped and counted; without `may_drop`, StoreError is raised
+        instead. Raises Conflict if earlier bytes are missing or the log is sealed, and NotFound if
+        it was not begun.
         """
-        await checkpoint()  # feeders append in a loop, and usually there is nothing to wait for
+        await checkpoint()  # producers append in a loop that rarely has to wait
         while self._live.unwritten_bytes > self._room_bytes and self.failure is None:
             self._writer.kick()
             await asyncio.sleep(_ROOM_POLL_SECONDS)
@@ -237,7 +237,7 @@ class LocalLogs(HeldLogs):
         return live.taken
 
     def _shortage(self) -> str:
-        """Return why nothing more can be kept, empty when it can."""
+        """Return why no more log data can be stored, or "" if it can."""
         shortage = self.budget.shortage()
         if self.failure is not None and self._live.unwritten_bytes > self._room_bytes:
             shortage = f"cannot write to disk: {self.failure}"
@@ -250,7 +250,7 @@ class LocalLogs(HeldLogs):
 
     @property
     def dropped_bytes(self) -> int:
-        """How much output was dropped since the start because there was no room for it."""
+        """Log bytes dropped for lack of disk space since startup."""
         return self._live.dropped_bytes
 
     def _append_to_sealed(self, key: LogKey, source: int, data: bytes) -> int:
@@ -262,10 +262,10 @@ class LocalLogs(HeldLogs):
         return row.source_end
 
     async def seal(self, key: LogKey) -> LogInfo:
-        """Nothing more will come. Returns the final counts and digest once all is on disk.
+        """Finalize a log; return its counts and digest once it is on disk.
 
-        When the disk refuses for `SEAL_PATIENCE_SECONDS`, returns without waiting longer; the
-        bytes stay in memory and are tried again. Raises NotFound when the output was never begun.
+        If disk writes fail for `SEAL_PATIENCE_SECONDS`, it returns anyway; the data stays in memory
+        and is retried. Raises NotFound if the log was never begun.
         """
         raw_key = pack(key)
         live = self._live.get(raw_key)
@@ -284,10 +284,10 @@ class LocalLogs(HeldLogs):
         return info
 
     async def take_whole(self, taken: Mapping[LogKey, tuple[bytes, LogInfo]]) -> set[LogKey]:
-        """Hold whole small outputs, each given with its agreed digest; returns those that are held.
+        """Store complete small logs, given with their committed digests; return the stored keys.
 
-        Left out is what does not have that digest, what does not fit a row, and what this node
-        holds something of: such copies are made one by one.
+        A log is skipped if its digest differs, it does not fit inline, or this node already has
+        part of it. Such logs are copied individually.
         """
         async with self._beginning:
             held = {
@@ -321,15 +321,15 @@ class LocalLogs(HeldLogs):
             )
 
     def keep_up(self, key: LogKey) -> None:
-        """Count this copy as current: it receives what its source has as it comes."""
+        """Mark a copy as current: it receives its source's data as it is written."""
         live = self._live.get(pack(key))
         if live is not None:
             live.behind = False
 
     def rest(self, key: LogKey, *, lost_writer: bool = False) -> None:
-        """Nobody feeds it at present: keep what is there, and tell its followers.
+        """Mark a log as idle: keep its data and notify the readers that follow it.
 
-        `lost_writer`: a worker wrote it, whose connection is gone; so it may be fenced.
+        `lost_writer` means that the worker writing it has disconnected, so it may be fenced.
         """
         live = self._live.get(pack(key))
         if live is not None and not live.finished:
@@ -338,10 +338,10 @@ class LocalLogs(HeldLogs):
             self._writer.kick()
 
     async def fence(self, key: LogKey) -> LogStatus:
-        """Take nothing more from its writer; returns what is held and its digest, all durable.
+        """Reject further data from a log's writer; return its durable status and digest.
 
-        What is not held is begun, so that it is fenced as well. Raises Conflict when a process of
-        this node writes it, StoreError when what is held is damaged or the disk refuses.
+        A missing log is created so that it is fenced too. Raises Conflict if a process on this node
+        is writing it, and StoreError if it is corrupted or the write fails.
         """
         raw_key = pack(key)
         if raw_key in self._damage:
@@ -371,7 +371,7 @@ class LocalLogs(HeldLogs):
         return LogStatus(size=size, complete=False, info=info, durable_bytes=info.bytes)
 
     async def reopen(self, key: LogKey) -> None:
-        """Let a sealed output be continued: more of it was agreed. What is held stays."""
+        """Unseal a log, keeping its data, because a longer version was committed."""
         raw_key = pack(key)
         row = self._row(raw_key)
         if self._live.get(raw_key) is not None or row is None or not row.sealed:
@@ -388,11 +388,11 @@ class LocalLogs(HeldLogs):
         await self.flush()
 
     async def flush(self) -> None:
-        """Return when everything so far is on disk."""
+        """Wait until all pending writes are on disk."""
         await self._writer.flush()
 
     async def delete(self, keys: Sequence[LogKey]) -> None:
-        """Forget outputs; returns when that is on disk."""
+        """Delete logs and wait until that is on disk."""
         await self._delete(keys, with_day=False)
 
     async def _delete(self, keys: Sequence[LogKey], *, with_day: bool) -> None:
@@ -403,7 +403,7 @@ class LocalLogs(HeldLogs):
         await self._writer.flush_relief()
 
     async def drop_day(self, name: str) -> int:
-        """Forget a whole day, in small bites, and give its room back; returns the outputs in it."""
+        """Delete a day in small batches and free its space; return the number of its logs."""
         first, count = day_start(name), 0
         while True:
             bite = await self.in_thread(lambda: self._disk.outputs(first, DELETED_AT_ONCE))
@@ -416,17 +416,17 @@ class LocalLogs(HeldLogs):
         return count
 
     def give_up_before(self, first: bytes) -> None:
-        """Hold nothing that stands before this key any more: there is no room. Survives a restart."""
+        """Stop storing logs before the key `first`, for lack of space. Persists across restarts."""
         self._floor = max(self._floor, first)
         self._live.note_floor(self._floor)
         self._writer.kick()
 
     def is_given_up(self, key: LogKey) -> bool:
-        """Whether there was no room for it on this node."""
+        """Check whether this node gave up the log for lack of disk space."""
         return pack(key) < self._floor
 
     async def cut_back(self, key: LogKey) -> None:
-        """Keep of a damaged output what stands before the damage, to be continued from there."""
+        """Truncate a corrupted log to its intact prefix, so that it can be continued."""
         raw_key = pack(key)
         row = self._row(raw_key)
         if self._live.get(raw_key) is None and row is not None and row.sealed:

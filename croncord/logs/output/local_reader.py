@@ -1,4 +1,4 @@
-"""What this node holds of outputs, read: in memory while they are written, then on disk."""
+"""Read access to this node's logs: from memory while they are written, then from disk."""
 
 import asyncio
 import logging
@@ -18,13 +18,13 @@ from croncord.protocol.log_frames import decode_frames
 from croncord.protocol.ports import LogKey, LogStatus
 
 READ_BYTES: Final = 256 * 1024
-"""A reader gets about so much at a time, and that much is in memory for it."""
+"""Approximate size of one read, and thus the memory used per reader."""
 
 
 def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
-    """Return whole frames from an offset on, about `READ_BYTES`, nothing where blocks end.
+    """Return about `READ_BYTES` of frames from `offset`; empty at the end of the blocks.
 
-    Raises Invalid when no frame begins there, DamagedError.
+    Raises Invalid if `offset` is not a frame boundary, or DamagedError.
     """
     start, data = disk.read(raw_key, offset, READ_BYTES)
     skip = offset - start
@@ -34,7 +34,7 @@ def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
 
 
 def replay(disk: Disk, raw_key: bytes) -> tuple[Position, Tally]:
-    """Count an output's blocks again: a running digest cannot be stored. Raises DamagedError."""
+    """Rebuild a log's tally, as a running digest cannot be stored. Raises DamagedError."""
     end = disk.blocks_end(raw_key)
     tally = Tally()
     offset = 0
@@ -54,18 +54,18 @@ _log = logging.getLogger(__name__)
 
 
 class Damage:
-    """What is damaged, by stored key, and who wants to know of it."""
+    """The keys of corrupted logs, with listeners for new ones."""
 
     def __init__(self) -> None:
         self._raw_keys: set[bytes] = set()
         self._listeners: list[Callable[[LogKey], None]] = []
 
     def listen(self, listener: Callable[[LogKey], None]) -> None:
-        """Call the listener whenever an output turns out to be damaged."""
+        """Call `listener` whenever a log is found to be corrupted."""
         self._listeners.append(listener)
 
     def note(self, raw_key: bytes) -> None:
-        """Note that an output was found damaged."""
+        """Mark a log as corrupted and notify the listeners once."""
         if raw_key in self._raw_keys:
             return
         self._raw_keys.add(raw_key)
@@ -75,7 +75,7 @@ class Damage:
             listener(key)
 
     def mended(self, raw_key: bytes) -> None:
-        """Note that an output is sound again, or gone."""
+        """Mark a log as repaired or deleted."""
         self._raw_keys.discard(raw_key)
 
     def __contains__(self, raw_key: bytes) -> bool:
@@ -83,7 +83,6 @@ class Damage:
 
     @property
     def keys(self) -> list[LogKey]:
-        """All of them."""
         return [unpack(raw_key) for raw_key in self._raw_keys]
 
 
@@ -92,7 +91,7 @@ _Result = TypeVar("_Result")
 
 
 class HeldLogs:
-    """The reading half of `croncord.logs.output.local`. Called on the event loop."""
+    """The read side of `LocalLogs`. Use it only on the event loop."""
 
     def __init__(self, disk: Disk, live: LiveLogs) -> None:
         self._disk = disk
@@ -102,31 +101,31 @@ class HeldLogs:
 
     @property
     def disk(self) -> Disk:
-        """What is on disk, for those who look after it."""
+        """The on-disk store, for maintenance tasks."""
         return self._disk
 
     async def in_thread(self, work: Callable[[], _Result]) -> _Result:
-        """Run something that reads the disk, off the loop."""
+        """Run a blocking disk read in the reader thread pool."""
         return await asyncio.get_running_loop().run_in_executor(self._readers, work)
 
-    # One output
+    # Single logs
 
     def live(self, key: LogKey) -> LiveLog | None:
-        """Return an output that is being written here."""
+        """Return the in-memory state of a log that is being written on this node."""
         return self._live.get(pack(key))
 
     def is_written(self, key: LogKey) -> bool:
-        """Whether a process of this node writes it."""
+        """Check whether a process on this node is writing the log."""
         live = self._live.get(pack(key))
         return live is not None and live.is_own
 
     @property
     def written(self) -> list[LogKey]:
-        """The outputs that processes of this node write."""
+        """The logs that processes on this node are writing."""
         return [unpack(raw_key) for raw_key in self._live.own()]
 
     def row(self, key: LogKey) -> LogRow | None:
-        """Return what is on disk about an output."""
+        """Return a log's index row; None if it is missing, deleted or corrupted."""
         return self._row(pack(key))
 
     def _row(self, raw_key: bytes) -> LogRow | None:
@@ -139,7 +138,7 @@ class HeldLogs:
             return None
 
     def status(self, key: LogKey) -> LogStatus | None:
-        """Return what is held of an output, None when nothing or when it is damaged."""
+        """Return the status of the local copy; None if it is missing or corrupted."""
         raw_key = pack(key)
         if raw_key in self._damage:
             return None
@@ -166,7 +165,7 @@ class HeldLogs:
         return LogStatus(size=held.offset, complete=False, info=info, durable_bytes=held.bytes)
 
     def final_info(self, key: LogKey) -> LogInfo:
-        """Return what sealing would say if nothing more came."""
+        """Return the metadata that the log would have if it were sealed now."""
         live = self._live.get(pack(key))
         if live is not None:
             return live.tally.final()
@@ -174,17 +173,17 @@ class HeldLogs:
         return LogInfo() if row is None else row.info
 
     def unsealed(self) -> list[LogKey]:
-        """Return the outputs that were begun on this node and not sealed, oldest first."""
+        """Return this node's unsealed logs, oldest first."""
         return [unpack(raw_key) for raw_key in self._disk.unsealed()]
 
     def count_whole(self) -> int:
-        """Return how many outputs are held that nothing will be added to."""
+        """Return the number of sealed logs."""
         return self._disk.count_sealed()
 
     async def piece(self, key: LogKey, offset: int) -> bytes:
-        """Return whole frames from an offset on, about `READ_BYTES`, nothing at the end.
+        """Return about `READ_BYTES` of complete frames from `offset`; empty at the end.
 
-        Raises Invalid when no frame begins there, StoreError when what is stored is damaged.
+        Raises Invalid if `offset` is not a frame boundary, or StoreError if the log is corrupted.
         """
         raw_key = pack(key)
         live = self._live.get(raw_key)
@@ -207,7 +206,7 @@ class HeldLogs:
         return data
 
     async def _should_be_there(self, raw_key: bytes, offset: int) -> bool:
-        """Whether blocks that were not found ought to be on disk, looked up after the reading."""
+        """After an empty read, check whether blocks should exist at `offset`."""
         live = self._live.get(raw_key)
         if live is not None:
             return offset < live.blocks_end.offset
@@ -219,7 +218,7 @@ class HeldLogs:
         return offset < self._disk.blocks_end(raw_key).offset
 
     async def blocks_with_lines(self, key: LogKey, lines: int) -> int:
-        """Return the offset of the last block from which so many lines follow in blocks, or 0."""
+        """Return the offset of the last block from which `lines` lines follow on disk, or 0."""
         raw_key = pack(key)
         try:
             return await self.in_thread(lambda: self._disk.block_with_lines(raw_key, lines))
@@ -227,10 +226,10 @@ class HeldLogs:
             self._damage.note(raw_key)
             raise
 
-    # Many outputs at once
+    # Batch operations
 
     def unknown(self, keys: Iterable[LogKey]) -> list[LogKey]:
-        """Return those of which nothing is held, not even something damaged."""
+        """Return the keys that have no local copy, not even a corrupted one."""
         new = [
             key
             for key in keys
@@ -240,7 +239,7 @@ class HeldLogs:
         return [key for key, row in zip(new, rows, strict=True) if row is None]
 
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Return what `status` says of each, from one look at the index."""
+        """Return the `status` of each log, reading the index in one transaction."""
         rows = self._disk.packed_rows(map(pack, keys))
         return [self._status_by(*item) for item in zip(keys, rows, strict=True)]
 
@@ -257,7 +256,7 @@ class HeldLogs:
             return None
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return sealed outputs that are small enough to lie in their rows, None for any other."""
+        """Return the contents of each log that is stored inline, and None for the others."""
         raw_keys = [pack(key) for key in keys]
         packed = await self.in_thread(lambda: self._disk.packed_rows(raw_keys))
         return [self._inline(*item) for item in zip(raw_keys, packed, strict=True)]
@@ -271,27 +270,26 @@ class HeldLogs:
             self._damage.note(raw_key)
             return None
 
-    # Damage
+    # Corruption
 
     def on_damage(self, listener: Callable[[LogKey], None]) -> None:
-        """Call the listener whenever an output turns out to be damaged on this node's disk."""
+        """Call `listener` whenever a log on this node's disk is found to be corrupted."""
         self._damage.listen(listener)
 
     def note_damage(self, key: LogKey) -> None:
-        """Stop counting an output as held, because it was found damaged, until it is mended."""
+        """Mark a log as corrupted, so that it counts as missing until it is repaired."""
         self._damage.note(pack(key))
 
     def is_damaged(self, key: LogKey) -> bool:
-        """Whether it was found damaged and is not mended yet."""
         return pack(key) in self._damage
 
     @property
     def damaged(self) -> list[LogKey]:
-        """Outputs that were found damaged and are not mended yet."""
+        """The corrupted logs that have not been repaired yet."""
         return self._damage.keys
 
     async def check(self, key: LogKey) -> None:
-        """Read a sealed output through; what is damaged is noted."""
+        """Read a sealed log in full and record any corruption."""
         raw_key = pack(key)
         row = self._row(raw_key)
         if row is None or not row.sealed or row.inline or self._live.get(raw_key) is not None:
@@ -300,5 +298,5 @@ class HeldLogs:
             self._damage.note(raw_key)
 
     async def sound_from(self, key: LogKey, offset: int) -> int | None:
-        """Return where the next sound block of a damaged output begins, None when there is none."""
+        """Return the offset of the next intact block of a corrupted log, if any."""
         return await self.in_thread(lambda: self._disk.sound_from(pack(key), offset))

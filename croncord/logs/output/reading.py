@@ -1,4 +1,4 @@
-"""Reading an output that this node holds: as frames, as text by stream, from the last lines on."""
+"""Reading of local logs as frames, as chunks per stream, or from the last lines."""
 
 import asyncio
 import hashlib
@@ -15,7 +15,7 @@ from croncord.protocol.log_frames import STDERR, STDOUT, SYSTEM, Frame, decode_f
 from croncord.protocol.ports import LogChunk, LogKey
 
 COALESCE_SECONDS: Final = 0.002
-"""A follower waits this long for more before it passes on a few bytes."""
+"""When following, wait this long for more data before sending a small amount."""
 
 Stream = Literal["stdout", "stderr", "system"]
 _STREAMS: dict[int, Stream] = {STDOUT: "stdout", STDERR: "stderr", SYSTEM: "system"}
@@ -25,14 +25,14 @@ _CHUNK_BYTES = 64 * 1024
 async def local_frames(
     logs: LocalLogs, key: LogKey, *, offset: int, follow: bool
 ) -> AsyncIterator[bytes]:
-    """Yield whole frames of this node's copy from `offset` on; with `follow` until it is sealed.
+    """Yield complete frames of the local copy from `offset`; with `follow`, until sealed.
 
-    No transaction is open while the caller is busy, and a slow caller holds one piece.
-    Raises NotFound when nothing is held; Unreachable when following a copy that nobody feeds here;
-    Invalid when no frame begins at `offset`.
+    No transaction stays open while the caller works, and a slow caller holds only one piece. Raises
+    NotFound if there is no copy, Unreachable when following a copy that is no longer updated, and
+    Invalid if `offset` is not a frame boundary.
     """
     while True:
-        await checkpoint()  # a piece from memory or from the index comes without waiting
+        await checkpoint()  # reads from memory or the index never yield to the loop
         data = await logs.piece(key, offset)
         if data:
             offset += len(data)
@@ -55,7 +55,7 @@ async def local_frames(
 
 
 def _resting_size(logs: LocalLogs, key: LogKey, *, follow: bool) -> int:
-    """Return how long an output is that nobody feeds here; raises as `local_frames`."""
+    """Return the size of a log that is not being written here. Raises like `local_frames`."""
     status = logs.status(key)
     if status is None:
         raise NotFound(f"this node has no logs for run {key.run_id}")
@@ -68,7 +68,7 @@ def _resting_size(logs: LocalLogs, key: LogKey, *, follow: bool) -> int:
 
 @asynccontextmanager
 async def closing(stream: AsyncIterator[bytes]) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Close what is read from, a connection perhaps, when its reader leaves early."""
+    """Close the stream, and any connection behind it, even if the reader stops early."""
     try:
         yield stream
     finally:
@@ -79,7 +79,7 @@ async def closing(stream: AsyncIterator[bytes]) -> AsyncIterator[AsyncIterator[b
 async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
     """Return the offset of the last frame from which at least `lines` lines follow, or 0.
 
-    Raises NotFound when nothing is held.
+    Raises NotFound if there is no local copy.
     """
     status = logs.status(key)
     if status is None:
@@ -92,7 +92,7 @@ async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
     if live is not None and in_memory >= lines:
         start = live.blocks_end.offset
     elif live is not None or status.size:
-        # The lines in memory do not count here: they can move to a block meanwhile.
+        # Ignore the lines in memory: they may move to a block in the meantime.
         start = await logs.blocks_with_lines(key, lines)
     counts: list[tuple[int, int]] = []
     async for data in local_frames(logs, key, offset=start, follow=False):
@@ -107,17 +107,17 @@ async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
 
 
 class ChunkDecoder:
-    """Turns framed bytes, in pieces of any size, into chunks; frames may be split between pieces."""
+    """Incremental decoder from framed bytes to chunks. Frames may be split across inputs."""
 
     def __init__(self, offset: int, stream: Stream | None) -> None:
-        """Begin at an offset; with `stream` everything else is left out."""
+        """Start at `offset`. If `stream` is given, other streams are omitted."""
         self.offset = offset
-        """Everything before it was returned."""
+        """Offset up to which data has been decoded."""
         self._stream = stream
         self._partial = b""
 
     def feed(self, data: bytes) -> list[LogChunk]:
-        """Take more bytes; neighbours of one stream and millisecond come as one chunk."""
+        """Decode more bytes, merging adjacent frames of the same stream and millisecond."""
         waiting = self._partial + data
         frames, consumed = decode_frames(waiting)
         self._partial = waiting[consumed:]
@@ -144,7 +144,7 @@ class ChunkDecoder:
         chunks.append(LogChunk(name, data, start, self.offset, group[0].milliseconds))
 
     def drop_partial(self) -> None:
-        """Forget the beginning of a frame whose source broke off."""
+        """Discard an incomplete frame after its source failed."""
         self._partial = b""
 
 
@@ -153,9 +153,9 @@ def _alike(one: Frame, other: Frame) -> bool:
 
 
 async def framed_prefix_sha256(local: LocalLogs, key: LogKey, size: int) -> str:
-    """Return the digest of the first `size` framed bytes, empty when there are fewer.
+    """Return the digest of the first `size` framed bytes; empty if there are fewer.
 
-    Raises NotFound, StoreError.
+    Raises NotFound or StoreError.
     """
     digest = hashlib.sha256()
     if size:
@@ -169,9 +169,9 @@ async def framed_prefix_sha256(local: LocalLogs, key: LogKey, size: int) -> str:
 
 
 async def output_prefix_sha256(local: LocalLogs, key: LogKey, size: int) -> str:
-    """Return the digest of the first `size` bytes of output, of all when there are fewer.
+    """Return the digest of the first `size` log bytes, or of all if there are fewer.
 
-    Raises NotFound, StoreError.
+    Raises NotFound or StoreError.
     """
     digest = hashlib.sha256()
     async with closing(local_frames(local, key, offset=0, follow=False)) as pieces:

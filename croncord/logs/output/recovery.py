@@ -1,4 +1,4 @@
-"""After a crash: what the journal holds becomes blocks, and the journal begins anew."""
+"""Crash recovery for the log store: replays the journal into blocks."""
 
 import logging
 from collections.abc import Iterator
@@ -16,11 +16,10 @@ _log = logging.getLogger(__name__)
 
 
 def recover(disk: Disk) -> None:
-    """Move the journal into blocks and empty it.
+    """Move the journal into blocks and empty it. Raises StoreError if a write fails.
 
-    Bytes that a block holds already are skipped, so a crash during this is harmless.
-    Raises StoreError when the disk refuses. A damaged entry is logged and costs the outputs in it
-    what follows; what stands before is kept.
+    Bytes that are already in a block are skipped, so a crash during recovery is harmless. A
+    corrupted entry is logged, and the logs in it are truncated at that point.
     """
     tails: dict[bytes, list[Chunk]] = {}
     starts: dict[bytes, Position] = {}
@@ -51,7 +50,7 @@ def recover(disk: Disk) -> None:
 
 
 def try_to_recover(disk: Disk) -> bool:
-    """Recover, and say whether that was possible: a full disk may leave it for later."""
+    """Run `recover` and return whether it succeeded. A full disk may defer it."""
     try:
         recover(disk)
     except DamagedError:

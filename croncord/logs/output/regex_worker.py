@@ -1,9 +1,10 @@
-"""Finds lines that match a regular expression, in a process that can be killed.
+"""Subprocess that finds the lines matching a regular expression and can be killed.
 
-Python's `re` may take for ever on an unlucky expression and holds the interpreter meanwhile. Started
-by path, without site packages, so it knows the standard library only. Everything on its pipes is a
-length in four bytes, big endian, and so many bytes: first the expression, then texts; each text is
-answered with the offsets of the matching lines' beginnings, four bytes each.
+Python's `re` can take unbounded time and holds the GIL meanwhile. The script is started by path
+without site packages, so it may import only the standard library.
+
+Each message on its pipes has a four-byte big-endian length prefix. It reads the expression, then
+texts, and answers each text with the start offsets of the matching lines, four bytes each.
 """
 
 import re
@@ -14,13 +15,13 @@ import sys
 
 MEMORY_BYTES = 512 * 1024 * 1024
 CPU_SECONDS = 10
-"""For one text. The daemon kills this process earlier, unless it has died itself."""
+"""Limit per text. The daemon kills this process earlier, unless it has died itself."""
 HITS_MAX = 1000
 _SIZE = struct.Struct(">I")
 
 
 def matching_lines(pattern: re.Pattern[bytes], text: bytes) -> list[int]:
-    """Return where the lines begin that the expression matches, each line taken by itself."""
+    """Return the start offsets of the lines that match, each line matched on its own."""
     starts: list[int] = []
     at = 0
     while at <= len(text) and len(starts) < HITS_MAX:
@@ -30,7 +31,7 @@ def matching_lines(pattern: re.Pattern[bytes], text: bytes) -> list[int]:
         start = text.rfind(b"\n", at, found.start()) + 1 or at
         end = text.find(b"\n", found.start())
         end = len(text) if end < 0 else end
-        # A match that goes beyond its line is looked for once more within it.
+        # A match that spans lines is retried within its first line.
         if start < len(text) and (
             found.end() <= end or pattern.search(text[start:end]) is not None
         ):
@@ -45,7 +46,7 @@ def _read() -> bytes | None:
 
 
 def main() -> None:
-    """Answer until there is nothing more to read."""
+    """Serve requests until stdin is closed."""
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
     pattern = re.compile(_read() or b"", re.MULTILINE)
     while (text := _read()) is not None:

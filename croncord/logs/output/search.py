@@ -1,8 +1,8 @@
-"""Search in the outputs that this node holds, line by line.
+"""Line-by-line search in the logs stored on this node.
 
-What is searched is what a reader of the output sees: the bytes of one stream or of both in order.
-A call stops at its limit of hits, or after about two seconds between two outputs; it says how far it
-came. Regular expressions are matched by another process, which is killed when it takes too long.
+It searches the text that a reader sees: one stream, or both in order. A call stops at its hit
+limit, or between two logs after about two seconds, and reports how far it got. Regular expressions
+run in a subprocess that is killed on timeout.
 """
 
 import asyncio
@@ -27,12 +27,12 @@ from croncord.protocol.ports import LogKey, SearchAnswer, SearchHit, SearchOrder
 
 BUDGET_SECONDS: Final = 2.0
 PATIENCE_SECONDS: Final = 2.0
-"""For a regular expression on one piece of output, about 256 KiB."""
+"""Timeout for a regular expression on one piece of a log, about 256 KiB."""
 SHOWN_BYTES: Final = 500
-"""So much of a matching line is given."""
+"""Maximum returned length of a matching line."""
 CONTEXT_LINES: Final = 2
 CONTEXT_BYTES: Final = 160
-"""So much is given of each line before and after."""
+"""Maximum returned length of a context line."""
 LINE_BYTES_MAX: Final = 1024 * 1024
 """A longer line is searched in parts."""
 AT_ONCE: Final = 2
@@ -40,11 +40,11 @@ AT_ONCE: Final = 2
 _SIZE = struct.Struct(">I")
 _STREAMS = {"": (STDOUT, STDERR), "stdout": (STDOUT,), "stderr": (STDERR,)}
 Matcher = Callable[[bytes], Awaitable[list[int]]]
-"""Takes whole lines and returns where those begin that match."""
+"""Takes complete lines and returns the start offsets of those that match."""
 
 
 class _TooSlowError(Exception):
-    """The regular expression takes too long."""
+    """The regular expression timed out."""
 
 
 class LocalSearch:
@@ -55,7 +55,7 @@ class LocalSearch:
         self._turn = asyncio.Semaphore(AT_ONCE)
 
     async def search(self, order: SearchOrder) -> SearchAnswer:
-        """Search outputs in the order given; see `SearchAnswer`."""
+        """Search logs in the given order; see `SearchAnswer`."""
         hits: list[SearchHit] = []
         absent: list[LogKey] = []
         searched = 0
@@ -93,7 +93,7 @@ class LocalSearch:
     async def _search_one(
         self, key: LogKey, order: SearchOrder, after: int, matcher: Matcher, hits: list[SearchHit]
     ) -> None:
-        """Add one output's hits. Raises NotFound, StoreError when there is none that is sound."""
+        """Add one log's hits. Raises NotFound or StoreError if there is no intact copy."""
         if self._local.status(key) is None:
             raise NotFound("the log is not on this node")
         before = len(hits)
@@ -121,7 +121,7 @@ class LocalSearch:
 
 
 class _Lines:
-    """Counts through an output and notes the lines that match."""
+    """Tracks offsets and line numbers in a log and records the hits with context."""
 
     def __init__(self, key: LogKey, after: int, hits: list[SearchHit]) -> None:
         self._key = key
@@ -130,12 +130,12 @@ class _Lines:
         self._offset = 0
         self._line = 1
         self._tail: list[str] = []
-        """The last lines of the part before."""
+        """The last lines of the previous part."""
         self._short: list[int] = []
-        """Hits that lack lines after them, which the next part may begin with."""
+        """Indexes of the hits that still need trailing context from the next part."""
 
     def add(self, text: bytes, starts: list[int]) -> None:
-        """Take the next part of the output, and where lines begin in it that match."""
+        """Process the next part of the log, given the start offsets of its matching lines."""
         self._complete(text)
         line = self._line
         counted = 0
@@ -164,7 +164,7 @@ class _Lines:
         self._tail = (self._tail + lines_before(text, len(text)))[-CONTEXT_LINES:]
 
     def _complete(self, text: bytes) -> None:
-        """Give the hits at the end of the part before the lines that this one begins with."""
+        """Add trailing context from `text` to the hits at the end of the previous part."""
         following = lines_from(text, 0)
         for index in self._short:
             hit = self._hits[index]
@@ -174,7 +174,7 @@ class _Lines:
 
 
 def lines_before(text: bytes, end: int) -> list[str]:
-    """Return the last lines before the one that begins at `end`, each cut short."""
+    """Return the truncated context lines before the line that starts at `end`."""
     found: list[str] = []
     while end > 0 and len(found) < CONTEXT_LINES:
         begin = text.rfind(b"\n", 0, end - 1) + 1
@@ -184,7 +184,7 @@ def lines_before(text: bytes, end: int) -> list[str]:
 
 
 def lines_from(text: bytes, at: int) -> list[str]:
-    """Return the first lines from there on, each cut short."""
+    """Return the truncated context lines that start at `at`."""
     found: list[str] = []
     while at < len(text) and len(found) < CONTEXT_LINES:
         found.append(_beginning(text[at : at + CONTEXT_BYTES]))
@@ -197,7 +197,7 @@ def _beginning(line: bytes) -> str:
 
 
 def lines_with(wanted: bytes, text: bytes) -> list[int]:
-    """Return where the lines begin that hold these bytes."""
+    """Return the start offsets of the lines that contain `wanted`."""
     starts: list[int] = []
     at = text.find(wanted)
     while at >= 0 and len(starts) < regex_worker.HITS_MAX:
@@ -230,7 +230,7 @@ class _Worker:
         self._process.stdin.write(_SIZE.pack(len(data)) + data)
 
     async def match(self, text: bytes) -> list[int]:
-        """Return where matching lines begin. Raises _TooSlowError."""
+        """Return the start offsets of the matching lines. Raises _TooSlowError."""
         assert self._process.stdout is not None
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):

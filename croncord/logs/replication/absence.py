@@ -1,4 +1,4 @@
-"""Asks the nodes that should hold a log whether any has it, and determines why none does."""
+"""Checks whether any node that should hold a log has it, and if not, determines why."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ from croncord.protocol.ports import Absence, LogKey
 
 KEYS_AT_ONCE: Final = 500
 SKIP_SECONDS: Final = 5.0
-"""A node that did not respond is not asked for this long, and for ten times as long as the request took."""
+"""An unresponsive node is skipped for this long, plus ten times the failed request's duration."""
 
 
 class Query(NamedTuple):
@@ -27,7 +27,7 @@ class Query(NamedTuple):
 
 
 class Locator:
-    """Asks each node about many logs in one request."""
+    """Queries each node for many logs per request."""
 
     def __init__(self, reach: Reach) -> None:
         self._reach = reach

@@ -1,8 +1,8 @@
-"""Copies of small outputs of ended runs: many from one node in one call.
+"""Batched replication of the small logs of finished runs.
 
-Most runs print next to nothing, and to ask for such an output costs far more than to store it. So what
-ends at about the same time on one node is asked for together. What does not come that way, because it
-is long, or its writer does not answer or is of an older release, is copied one by one.
+Most runs print almost nothing, and requesting such a log costs far more than storing it. Logs that
+finish at about the same time on one node are therefore fetched in one request. A log is copied
+individually if it is large, or if its node does not respond or runs an older release.
 """
 
 import asyncio
@@ -19,28 +19,28 @@ from croncord.logs.replication.copying import Reach, Wish
 from croncord.protocol.ports import LogKey
 
 GATHER_SECONDS: Final = 0.1
-"""So long others may join before a node is asked."""
+"""How long to collect logs before sending a request."""
 AT_ONCE: Final = 500
 
 _log = logging.getLogger(__name__)
 
 
 class Bundles:
-    """Takes whole small outputs from the nodes that wrote them. Made and called on the event loop."""
+    """Fetches small logs in batches from the nodes that wrote them. Event loop only."""
 
     def __init__(
         self, local: LocalLogs, reach: Reach, *, one_by_one: Callable[[LogKey, Wish], None]
     ) -> None:
-        """`one_by_one` is given what did not come with others."""
+        """`one_by_one` is called for each log that a batch did not deliver."""
         self._local = local
         self._reach = reach
         self._one_by_one = one_by_one
         self._wishes: dict[str, dict[LogKey, Wish]] = {}
-        """What is wanted of each node; an output stays here until it is held."""
+        """Pending requests by source node. A log stays here until it is stored."""
         self._asking: dict[str, asyncio.Task[None]] = {}
 
     def take(self, key: LogKey, wish: Wish) -> bool:
-        """Have this output copied with others, when it may be; returns whether it may."""
+        """Queue a log for a batch if it is eligible; return whether it is."""
         if not _is_small(wish.closed) or not wish.sources:
             return False
         name = wish.sources[0]
@@ -50,17 +50,16 @@ class Bundles:
         return True
 
     def drop(self, key: LogKey) -> None:
-        """Let it be; what is on its way is kept all the same."""
+        """Cancel a request. A log that is already in flight is still stored."""
         for wishes in self._wishes.values():
             wishes.pop(key, None)
 
     @property
     def wanted(self) -> set[LogKey]:
-        """What is not held yet."""
+        """The logs that are not stored yet."""
         return {key for wishes in self._wishes.values() for key in wishes}
 
     async def stop(self) -> None:
-        """Stop asking."""
         tasks = list(self._asking.values())
         for task in tasks:
             task.cancel()
@@ -81,7 +80,7 @@ class Bundles:
             del self._asking[name], self._wishes[name]
 
     async def _fetch(self, name: str, wishes: Mapping[LogKey, Wish]) -> set[LogKey]:
-        """Ask a node for these outputs and keep them; returns what is held now."""
+        """Fetch these logs from a node and return the keys that were stored."""
         address = self._reach.address_of(name)
         try:
             keys = self._local.unknown(wishes)
@@ -96,7 +95,7 @@ class Bundles:
                 }
             )
         except CronCordError as error:
-            # Each is asked for by itself, here and elsewhere, and says so when it is not found.
+            # The individual copies try all sources and report missing logs.
             _log.info(
                 "could not fetch a batch of %d run logs from %s: %s", len(wishes), name, error
             )
@@ -104,7 +103,7 @@ class Bundles:
 
 
 def _is_small(closed: LogInfo | None) -> bool:
-    """Whether its row may hold all of it, and its writer closed it."""
+    """Check whether the log was closed by its writer and may fit inline in its index row."""
     if closed is None or closed.bytes > INLINE_BYTES_MAX:
         return False
     return closed.complete and bool(closed.sha256) and not closed.recovered

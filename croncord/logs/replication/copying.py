@@ -1,6 +1,6 @@
-"""One copy of another node's output: followed while it grows, then completed and checked.
+"""Replication of one log: follow it while it grows, then complete and verify the copy.
 
-It begins where this node's copy ends, so it may be started, broken off and repeated at any time.
+Copying resumes at the end of the local copy, so it can be interrupted and restarted at any time.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from croncord.protocol.ports import LogKey, Peers
 PAUSE_SECONDS_MAX: Final = 10.0
 AGREED_SECONDS: Final = 1.0
 NOT_BEGUN_SECONDS: Final = 1.0
-"""A run that waits for its turn on a busy node has no output yet; its end is told anyhow."""
+"""Poll interval for a run that is still waiting on a busy node. Its end is signalled anyway."""
 ROUNDS_UNTIL_MISSING: Final = 5
 """Failed rounds, three to six seconds, in which the sources have time to complete their own copies."""
 
@@ -29,25 +29,25 @@ _log = logging.getLogger(__name__)
 
 
 class Wish(NamedTuple):
-    """What copy is wanted."""
+    """A request to copy one log."""
 
     sources: tuple[str, ...]
-    """Other nodes that may have it, the one that writes it first."""
+    """Other nodes that may have the log, starting with its writer."""
     closed: LogInfo | None
-    """What the cluster agreed on when the run ended; None while it is active."""
+    """The log's committed metadata once the run has ended; None while it is active."""
     again: bool = False
-    """Whether it goes on after its writer was silent: what was closed then is continued."""
+    """Whether to reopen a copy that was closed while its writer was unreachable."""
 
 
 class Reach(NamedTuple):
-    """How to get at other nodes."""
+    """The client and address lookup for calling other nodes."""
 
     peers: Peers
     address_of: Callable[[str], str | None]
 
 
 class Copying:
-    """Copies one output until it is whole. `run` is meant to be a task of its own."""
+    """Copies one log until it is complete. Start `run` as a separate task."""
 
     def __init__(self, key: LogKey, wish: Wish, local: LocalLogs, reach: Reach) -> None:
         self.key = key
@@ -57,12 +57,12 @@ class Copying:
         self._changed = asyncio.Event()
         self._failures = 0
         self._is_stuck = False
-        """Whether taking more ended without a byte: this copy may have gone another way."""
+        """Whether the last fetch failed without returning data, so this copy may have diverged."""
         self.is_missing = False
-        """Whether the run has ended and no source that answers has its complete output."""
+        """Whether the run has ended and no reachable source has its complete log."""
 
     def change(self, wish: Wish) -> None:
-        """Go on with another wish, at once when it waits between two rounds."""
+        """Replace the request, interrupting any pause between rounds."""
         if wish != self.wish:
             self.wish = wish
             self._failures = 0
@@ -70,12 +70,12 @@ class Copying:
             self._changed.set()
 
     async def run(self, limits: dict[bool, asyncio.Semaphore], pause_seconds: float) -> None:
-        """Go round the sources until the copy is whole; `limits` by whether the run is active."""
+        """Try the sources until the copy is complete. `limits[True]` applies to active runs."""
         try:
             while True:
                 self._changed.clear()
                 limit = limits[self.wish.closed is None]
-                # An active run that finds no room is looked at again later, or when it is over.
+                # An active run without a free slot is retried later, or when it ends.
                 if self.wish.closed is not None or not limit.locked():
                     async with limit:
                         if await self._round() and not self._needs_repair():
@@ -100,19 +100,19 @@ class Copying:
             wish.closed is not None and await self._close_here(wish.closed)
         ):
             return True
-        # Of an active run nobody has more than its writer; the others count when that is silent.
+        # The writer of an active run has the most data; the others are only a fallback.
         is_first = wish.closed is None and not self._failures
         for place, name in enumerate(wish.sources[:1] if is_first else wish.sources):
             address = self._reach.address_of(name)
             if address is None or self.wish != wish:
-                continue  # another wish: the next round begins at once
+                continue  # if the request changed, the next round starts at once
             try:
                 if wish.closed is None:
                     is_whole = await self._follow(address, follow=place == 0)
                 else:
                     is_whole = await self._complete(address, wish.closed)
             except CronCordError as error:
-                # The next source, or the next round, goes on where this one ended.
+                # The next source or round resumes where this one stopped.
                 level = logging.DEBUG if self._failures else logging.INFO
                 _log.log(
                     level,
@@ -127,12 +127,12 @@ class Copying:
         return wish == self.wish and wish.closed is not None and not wish.closed.sha256
 
     def _needs_repair(self) -> bool:
-        """Whether damage was reported during the round; no other copy is started for that."""
+        """Check for corruption reported during the round, which starts no separate copy."""
         closed = self.wish.closed
         return closed is not None and bool(closed.sha256) and self._local.is_damaged(self.key)
 
     async def _note_if_missing(self) -> None:
-        """Find out whether the sources lack the output, or only this node cannot take it."""
+        """Set `is_missing` if the sources lack the log, as opposed to a local failure."""
         closed = self.wish.closed
         self.is_missing = closed is not None and not await self._has_source(closed)
 
@@ -153,10 +153,10 @@ class Copying:
         return is_same_output(status.info, wish.closed)
 
     async def _follow(self, address: str, *, follow: bool) -> bool:
-        """Take what comes; whole when the source is sealed and both digests are equal."""
+        """Stream the log; return True if the source is sealed and the digests match."""
         await self._unless_changed(self._take(address, follow=follow))
-        # That the output is over means that the end of its run is about to be agreed on. The
-        # digest comes with that, and the source need not be asked for it.
+        # The stream ended, so the run's result is about to be committed. It includes the digest,
+        # which saves a request to the source.
         with suppress(TimeoutError):
             async with asyncio.timeout(AGREED_SECONDS):
                 await self._changed.wait()
@@ -167,10 +167,10 @@ class Copying:
         return await self._seal_if(status.info)
 
     async def _complete(self, address: str, closed: LogInfo) -> bool:
-        """Take what is missing of a finished output; whole when it has the agreed digest.
+        """Fetch the rest of a finished log; return True if it has the committed digest.
 
-        A damaged copy is given up, from the damage on, and one that went another way altogether,
-        only when the source has a whole one.
+        A corrupted copy is truncated at the corruption, and a diverged copy is deleted, but only if
+        the source has a complete one.
         """
         if self._local.is_damaged(self.key):
             sound = await self._reach.peers.log_check(address, self.key)
@@ -191,7 +191,7 @@ class Copying:
             return False
         here = self._local.status(self.key)
         if here is not None and await self._is_prefix(address, here.size):
-            await self._local.reopen(self.key)  # more of it was agreed since it was sealed here
+            await self._local.reopen(self.key)  # more was committed after it was sealed here
         else:
             _log.warning(
                 "this node's copy of the log of run %s differs from the cluster's version; copying it again",
@@ -207,7 +207,7 @@ class Copying:
         return theirs == await framed_prefix_sha256(self._local, self.key, size)
 
     async def _close_here(self, closed: LogInfo) -> bool:
-        """Seal what is held when it is just what was agreed: the longest copy needs no other."""
+        """Seal a recovered log without fetching if the local copy matches the committed one."""
         here = self._local.status(self.key)
         held_bytes = 0 if here is None else here.info.bytes
         if not closed.recovered or held_bytes != closed.bytes:
@@ -222,14 +222,14 @@ class Copying:
             await self._local.reopen(self.key)
         status = self._local.status(self.key)
         offset = status.size if status is not None else 0
-        # A copy without a byte is nothing to serve readers from until its source has answered.
+        # An empty copy must not serve readers until its source has responded.
         begin = partial(
             self._local.begin,
             self.key,
             behind=not follow or offset == 0,
             repairs=self.wish.again or self.wish.closed is not None,
         )
-        # Of an output that has ended none is made before: who has deleted it answers that there is none.
+        # Create no copy of a finished log before the source responds: it may have deleted it.
         is_begun = follow or status is not None
         if is_begun:
             await begin()
@@ -245,11 +245,11 @@ class Copying:
                 self._is_stuck = False
                 if follow:
                     self._local.keep_up(self.key)
-        if not is_begun:  # it is empty
+        if not is_begun:  # the log is empty
             await begin()
 
     async def _unless_changed(self, work: Coroutine[None, None, None]) -> None:
-        """Do something that may take for ever, until another wish comes."""
+        """Run `work`, which may never finish, until the request changes."""
         working = asyncio.ensure_future(work)
         changed = asyncio.ensure_future(self._changed.wait())
         try:

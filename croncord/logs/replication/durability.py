@@ -1,8 +1,8 @@
-"""How much of what this node's scripts print is confirmed: on disk on a majority of its keepers.
+"""Tracks how much of this node's active logs is confirmed: on disk on most replicas.
 
-The writer asks each of the others once a second what it has on disk of all the outputs at once. Nothing
-waits for the answer: a script is never slowed down by it, and readers see bytes before they are
-confirmed. It tells how much would be gone if this machine burned down now.
+Once a second, the writing node asks each replica how much of these logs it has on disk. Neither
+scripts nor readers wait for confirmation. The result shows how much would be lost if this host were
+destroyed.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ AT_ONCE: Final = 500
 
 
 class Confirming:
-    """Keeps the number of bytes that are confirmed, for each output that this node writes."""
+    """Tracks the confirmed byte count of each log that this node writes."""
 
     def __init__(
         self,
@@ -43,13 +43,13 @@ class Confirming:
         self._confirmed: dict[LogKey, int] = {}
 
     async def run(self) -> None:
-        """Ask again and again; cancel to stop."""
+        """Poll until cancelled."""
         while True:
             await self.ask()
             await self._clock.sleep(LOOK_SECONDS)
 
     async def ask(self) -> None:
-        """Ask once; who does not answer has nothing as far as is known."""
+        """Poll once. An unresponsive replica counts as having nothing."""
         ensembles = {
             key: run.replicas
             for key in self._local.written
@@ -87,11 +87,11 @@ class Confirming:
                     if status is not None
                 }
         except CronCordError:
-            pass  # what it said before it fell silent counts, the rest does not
+            pass  # keep the responses received so far
         return found
 
     def unconfirmed_bytes(self) -> int:
-        """Return how much that this node's running scripts printed is not confirmed."""
+        """Return the unconfirmed log bytes of the scripts running on this node."""
         total = 0
         for key in self._local.written:
             live = self._local.live(key)

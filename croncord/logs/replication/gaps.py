@@ -1,11 +1,11 @@
-"""The logs that this node should hold and cannot get, and the progress of the survey that finds them.
+"""Logs that this node should hold but cannot get, and the progress of their survey.
 
-Both are stored in the settings table of the log index. They therefore disappear or go back in time together
-with the logs that they describe, and older releases ignore them.
+Both are stored in the settings table of the log index. They therefore disappear or are rolled back
+together with the logs that they describe, and older releases ignore them.
 
-    gap/REASON/RUN -> `Gap`
-    gap-totals     -> `Total` by reason
-    survey         -> `Progress`
+- `gap/REASON/RUN`: `Gap`
+- `gap-totals`: `Total` by reason
+- `survey`: `Progress`
 """
 
 from collections.abc import Iterator, Mapping
@@ -37,7 +37,7 @@ class Gap(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Total(msgspec.Struct, frozen=True):
-    """All gaps of one reason."""
+    """Summary of all gaps with one reason."""
 
     runs: int = 0
     latest: datetime | None = None
@@ -59,7 +59,7 @@ RunGaps = Mapping[Absence, Gap]
 
 
 class Gaps:
-    """Any thread may read. `save` blocks, and only one thread at a time may call it."""
+    """Stored gaps. Any thread may read; `save` blocks and must not be called concurrently."""
 
     def __init__(self, index: Store) -> None:
         self._index = index
@@ -73,7 +73,6 @@ class Gaps:
             return _decode(reading.get(SETTINGS, _PROGRESS), Progress)
 
     def of_run(self, run_id: str) -> RunGaps:
-        """Return the gaps of a run."""
         reasons = [reason for reason, total in self.totals.items() if total.runs]
         if not reasons:
             return {}
@@ -82,7 +81,7 @@ class Gaps:
         return {reason: gap for reason, gap in found.items() if gap is not None}
 
     def is_deleted(self, key: LogKey) -> bool:
-        """Whether this node gave up a log because the other nodes had deleted it."""
+        """Check whether this node gave up a log because the other nodes had deleted it."""
         gap = self.of_run(key.run_id).get(Absence.DELETED, Gap())
         return any(key == absent for absent, _ in gap.logs)
 

@@ -1,14 +1,14 @@
-"""The leader agrees with the others on the output of an attempt whose node was lost.
+"""Leader-side recovery of the log of an attempt whose node was lost.
 
-This is BookKeeper's ledger recovery. Every member of the replica set that answers is *fenced*: it
-takes nothing more from the writer, durably, and says how long its copy is and what its digest is. Every
-copy is a prefix of what the writer had, so the longest one is it; nothing that was confirmed is
-missing once enough members have answered (`croncord.domain.runs.policy`). Then `CloseLogs` names size and
-digest, which is a compare-and-swap: of two leaders that do this at once the first one wins, and the
-copies follow what was agreed.
+This is Apache BookKeeper's ledger recovery protocol. Every reachable member of the replica set is
+*fenced*: it durably rejects further data from the writer and reports its copy's length and digest.
+Every copy is a prefix of the writer's log, so the longest one wins. Once `recovery_quorum` members
+have responded, no confirmed data is missing. `CloseLogs` then commits the size and digest as a
+compare-and-swap: of two concurrent leaders the first wins, and all copies converge on the committed
+result.
 
-When for a minute fewer members answer than that, the longest copy among those that do is agreed on and
-marked `partial`: this is output, and a part of it that can be read is worth more than one that waits.
+Without that quorum, the longest available copy is committed after a minute and marked `partial`,
+because a partial log is more useful than one that stays open.
 """
 
 import asyncio
@@ -29,15 +29,15 @@ from croncord.state.port import Replica
 
 LOOK_SECONDS: Final = 1.0
 PATIENCE_SECONDS: Final = 60.0
-"""So long the leader waits for enough copies."""
+"""How long the leader waits for a quorum of copies."""
 AT_ONCE: Final = 100
-"""So many outputs are looked after in one round."""
+"""Maximum number of logs recovered per round."""
 
 _log = logging.getLogger(__name__)
 
 
 class OutputCloser:
-    """Runs on every node and acts while its node leads."""
+    """Closes the logs of lost attempts. Runs on every node but acts only on the leader."""
 
     def __init__(
         self,
@@ -58,20 +58,20 @@ class OutputCloser:
         self._address_of = address_of
         self._patience_seconds = patience_seconds
         self._since: dict[LogKey, float] = {}
-        """When each was found unclosed, on the clock that only grows."""
+        """Monotonic time at which each log was first found unclosed."""
 
     async def run(self) -> None:
-        """Look again and again; cancel to stop."""
+        """Poll until cancelled."""
         while True:
             try:
                 await self.close()
             except CronCordError as error:
-                # Nothing was agreed; the next round asks again.
+                # The next round retries.
                 _log.info("could not close the logs of lost runs yet: %s", error)
             await self._clock.sleep(LOOK_SECONDS)
 
     async def close(self) -> None:
-        """Agree on every output that can be agreed on now. Raises NoLeader, OutcomeUnknown."""
+        """Commit every log that can be recovered now. Raises NoLeader or OutcomeUnknown."""
         if self._replica.status().role != "leader":
             self._since.clear()
             return
@@ -81,7 +81,7 @@ class OutputCloser:
         ]
         now = self._clock.monotonic()
         self._since = {key: self._since.get(key, now) for key, _ in found}
-        # Those that wait longest come last: they are waiting for a node, the others for us.
+        # Oldest last: those are waiting for a node and must not delay the others.
         found.sort(key=lambda item: -self._since[item[0]])
         closures = await asyncio.gather(*(self._recover(*item) for item in found[:AT_ONCE]))
         agreed = tuple(closure for closure in closures if closure is not None)
@@ -118,7 +118,7 @@ class OutputCloser:
                 return None
             return await self._peers.log_fence(address, key)
         except Conflict:
-            return None  # its writer is back and goes on writing: its own result will tell
+            return None  # the writer is back and will report the result itself
         except (CronCordError, NotFound) as error:
             _log.debug(
                 "could not make node %s stop accepting writes to the log of run %s: %s",

@@ -1,10 +1,10 @@
-"""A node that was thought lost is back, and others have agreed on the output of its run meanwhile.
+"""Log reconciliation for a lost node that returns after its run's log was recovered.
 
-BookKeeper's rule holds: what was agreed is the output, and no copy, the writer's neither, goes beyond
-it by itself. While the run still counts as lost its node may *propose* to add what only it has; it
-does so when the agreed part is a prefix of its own copy, and the longer output, with its digest, is then
-agreed like any other change of the row, and copied by the others. Otherwise, and always when another
-attempt took over, its copy is brought to what was agreed.
+As in BookKeeper, the committed log is authoritative, and no copy, not even the writer's, extends it
+unilaterally. While the run still counts as lost, its node may *propose* its additional data if the
+committed log is a prefix of its own copy. The longer log and its digest are then committed like any
+other change to the run record, and the other nodes copy it. Otherwise, and always if another
+attempt took over, the node's copy is reset to the committed log.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ from croncord.state.port import Replica
 
 LOOK_SECONDS: Final = 2.0
 TAKE_UP_SECONDS: Final = 20.0
-"""After a start this node's runs are taken up first: what they left is handed over and sealed."""
+"""Time after startup in which this node adopts its runs, and ingests and seals their logs."""
 
 _log = logging.getLogger(__name__)
 
 
 class Returning:
-    """Settles the outputs that this node wrote and others agreed on."""
+    """Reconciles the logs that this node wrote with the versions that recovery committed."""
 
     def __init__(
         self,
@@ -51,20 +51,20 @@ class Returning:
         self._taken_up_at = clock.monotonic() + take_up_seconds
 
     async def run(self) -> None:
-        """Look again and again; cancel to stop."""
+        """Poll until cancelled."""
         while True:
             await self._clock.sleep(LOOK_SECONDS)
             try:
                 await self.settle()
             except CronCordError as error:
-                # What is not settled now is by the next round.
+                # The next round retries.
                 _log.info(
                     "could not sync the logs of lost runs between this node and the cluster, will retry: %s",
                     error,
                 )
 
     async def settle(self) -> None:
-        """Propose what only this node has, and take what it lacks. Raises CronCordError."""
+        """Propose data that only this node has, and fetch what it lacks. Raises CronCordError."""
         for run in list(self._replica.state.lost.values()):
             if run.node == self._name and run.log.recovered:
                 await self._settle(LogKey(run.id, run.attempt), run, run.log)
@@ -76,7 +76,7 @@ class Returning:
             if not status.info.complete:
                 return
         elif self._local.is_written(key) or key in self._follower.wanted:
-            return  # its process still writes, or it is being brought to what was agreed
+            return  # still being written, or being synced to the committed log
         if status is not None and not status.complete:
             if self._clock.monotonic() < self._taken_up_at:
                 return

@@ -1,14 +1,13 @@
-"""Copies of other nodes' outputs: this node dials the one that writes and follows it.
+"""Pull-based log replication: this node connects to the writing node and follows it.
 
-    want(key, sources, closed=None)   the run is active: once the first source has output of it
-                                      (`start_polling`) follow that, and take from the others what they
-                                      have when it does not answer
-    want(key, sources, closed=info)   the run is over: take what is missing, check the digest, seal;
-                                      small ones together (`bundles`)
-    drop(key)                         no longer this node's business: stop; what is held stays
+- `want(key, sources, closed=None)`: the run is active. Follow the first source once it has data,
+  and fall back to the others if it does not respond.
+- `want(key, sources, closed=info)`: the run has ended. Fetch the rest, verify the digest and seal
+  the copy. Small logs are fetched in batches.
+- `drop(key)`: stop copying and keep the stored data.
 
-A run that ended without a digest, because its node was lost, is asked for once at every source;
-the longest prefix stays.
+If a run ended without a digest because its node was lost, every source is queried once and the
+longest prefix is kept.
 """
 
 import asyncio
@@ -25,14 +24,14 @@ from croncord.protocol.ports import LogKey, Peers
 
 PAUSE_SECONDS: Final = 0.2
 FOLLOWING_MAX: Final = 512
-"""Active runs beyond it are copied when they have ended."""
+"""The logs of further active runs are copied after the runs end."""
 PULLING_MAX: Final = 8
 
 _log = logging.getLogger(__name__)
 
 
 class Replicator:
-    """Keeps the copies this node is to keep. Made and called on the event loop."""
+    """Maintains this node's log replicas. Create and use it only on the event loop."""
 
     def __init__(
         self,
@@ -43,10 +42,10 @@ class Replicator:
         address_of: Callable[[str], str | None],
         pause_seconds: float = PAUSE_SECONDS,
     ) -> None:
-        """Take the local store, the way to other nodes, and this node's name.
+        """Create the replicator for the node named `node`.
 
-        `address_of` gives the HTTP address of a node by name, None when it is unknown.
-        `pause_seconds` is the first pause after a round of all sources brought nothing.
+        `address_of` returns a node's HTTP address, or None if it is unknown. `pause_seconds` is the
+        initial backoff after a round in which no source had new data.
         """
         self._local = local
         self._reach = Reach(peers, address_of)
@@ -70,14 +69,12 @@ class Replicator:
         starts_in_seconds: float = 0.0,
         again: bool = False,
     ) -> None:
-        """Keep a copy of this output from now on; repeating it is free.
+        """Start replicating a log. Idempotent.
 
-        A run that is claimed ahead of its time has nothing to copy before `starts_in_seconds`.
-
-        The node that writes it comes first in `source_nodes`; when that is this node and the run
-        is active there is nothing to copy. `closed` is what was agreed when the run ended.
-
-        `again`: its writer was silent, what there was has been closed, and it goes on now.
+        `source_nodes` starts with the writing node; if that is this node and the run is active,
+        there is nothing to copy. `closed` is the committed metadata of an ended run. A run claimed
+        ahead of time has nothing to copy before `starts_in_seconds`. `again` means that the log
+        continues after it was closed while its writer was unreachable.
         """
         if closed is None and source_nodes and source_nodes[0] == self._node:
             return
@@ -97,7 +94,7 @@ class Replicator:
         return task is not None and not task.done()
 
     def _copy(self, key: LogKey, wish: Wish) -> None:
-        """Copy this output by itself."""
+        """Copy a log individually."""
         copying, task = self._copying.get(key, (None, None))
         if copying is not None and task is not None and not task.done():
             copying.change(wish)
@@ -113,7 +110,7 @@ class Replicator:
         await copying.run(self._limits, self._pause_seconds)
 
     def drop(self, key: LogKey) -> None:
-        """Stop copying; what is held stays and can be read."""
+        """Stop copying a log. The stored data remains readable."""
         self._beginnings.forget(key)
         self._bundles.drop(key)
         _, task = self._copying.pop(key, (None, None))
@@ -123,7 +120,7 @@ class Replicator:
 
     @property
     def wanted(self) -> frozenset[LogKey]:
-        """What is being copied and not whole yet."""
+        """The logs that are still being copied."""
         return frozenset(self._copying) | self._beginnings.watched | self._bundles.wanted
 
     @property
@@ -134,11 +131,10 @@ class Replicator:
 
     @property
     def missing(self) -> set[LogKey]:
-        """The closed logs that no reachable source has complete. They are tried until dropped."""
+        """The closed logs that no reachable source has complete. They are retried until dropped."""
         return {key for key, (copying, _) in self._copying.items() if copying.is_missing}
 
     async def stop(self) -> None:
-        """Stop all copying."""
         await self._beginnings.stop()
         await self._bundles.stop()
         for key in list(self._copying):

@@ -32,12 +32,12 @@ from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
 
 FOLLOW_AFTER_SECONDS: Final = 0.25
-"""Most runs have ended so soon after their time; then one call takes all of their output."""
+"""Most runs finish within this time after they are due, so one request fetches the whole log."""
 _ABOUT_OUTPUT = ClaimRuns | ReconnectRuns | FinishRuns | ConcludeRuns | CloseLogs | AttachPingLog
 
 
 class Follower(Protocol):
-    """What copies an output from other nodes; see `croncord.logs.replication.replicator`."""
+    """Copies logs from other nodes."""
 
     def want(
         self,
@@ -48,31 +48,31 @@ class Follower(Protocol):
         starts_in_seconds: float = 0.0,
         again: bool = False,
     ) -> None:
-        """Copy from the first source that answers; `closed` tells what a whole copy is.
+        """Copy a log from the first source that responds; `closed` describes a complete copy.
 
-        Before `starts_in_seconds` there is nothing to copy. `again`: copies were closed when the
-        node that writes it was silent, and it goes on.
+        There is nothing to copy before `starts_in_seconds`. `again` means that the log continues
+        after its copies were closed while the writing node was unreachable.
         """
 
     @property
     def wanted(self) -> frozenset[LogKey]:
-        """What is being copied and not whole yet."""
+        """The logs that are still being copied."""
 
 
 class Held(Protocol):
-    """What this node holds; see `croncord.logs.output.local`."""
+    """The logs stored on this node; see `LocalLogs`."""
 
     def status(self, key: LogKey) -> LogStatus | None:
-        """Return what is held of an output, None when nothing or when it is damaged."""
+        """Return the status of the local copy; None if it is missing or corrupted."""
 
     def is_written(self, key: LogKey) -> bool:
-        """Whether a process of this node writes it."""
+        """Check whether a process on this node is writing the log."""
 
     def is_given_up(self, key: LogKey) -> bool:
-        """Whether there was no room for it on this node."""
+        """Check whether this node gave up the log for lack of disk space."""
 
     def on_damage(self, listener: Callable[[LogKey], None]) -> None:
-        """Call the listener whenever an output turns out to be damaged."""
+        """Call `listener` whenever a log is found to be corrupted."""
 
 
 class Need(NamedTuple):
@@ -98,7 +98,7 @@ class CopyKeeper:
         self._held = held
 
     def start(self) -> Callable[[], None]:
-        """Request the logs of active runs and watch for more. Returns a function that stops it."""
+        """Request the logs of active runs and watch for more. Return an unsubscribe function."""
         self._consider(self._replica.state.open_runs.values())
         self._held.on_damage(self._on_damage)
         return self._replica.subscribe(self._on_applied)
@@ -119,7 +119,7 @@ class CopyKeeper:
             self._consider([run])
 
     def _consider(self, runs: Iterable[Run], *, at: datetime | None = None) -> None:
-        """Request what is lacking of these runs. `at` is the time of the command that changed them."""
+        """Request these runs' missing logs. `at` is the time of the command that changed them."""
         members = members_of(self._replica.state)
         for run in runs:
             for need in self.needs(run, members):
@@ -151,14 +151,14 @@ class CopyKeeper:
                 continue
             sources = tuple(dict.fromkeys((*replicas, *now)))
             if key.attempt != run.attempt and not closed.sha256:
-                # Fencing: its writer was declared lost and another attempt took over. What it wrote
-                # after that is not part of the output, so nobody takes anything from it any more.
+                # Fencing: the writer was declared lost and another attempt took over. Its later
+                # writes are not part of the log, so it is no longer a source.
                 sources = sources[1:]
             is_deferred = is_own and bool(closed.recovered) and self._may_have_more(key)
             yield Need(key, sources, closed, is_deferred)
 
     def _may_have_more(self, key: LogKey) -> bool:
-        """Whether the run is still lost or this node still writes the log; see `logs.rejoined_node`."""
+        """Check whether the run is still lost or this node is still writing the log."""
         run = self._replica.state.lost.get(key.run_id)
         return (run is not None and run.attempt == key.attempt) or self._held.is_written(key)
 

@@ -1,8 +1,8 @@
-"""One connection to another node for all readers on this one that follow the same output.
+"""Shares one connection to another node among all local readers that follow a log.
 
-A reader first takes what it lacks by a call of its own, at its own speed, then listens to the stream that
-all share. That stream waits for nobody: its newest part is in memory, and who takes it so slowly that
-it is not there any more is cut off, and may come back and catch up by itself.
+A reader first catches up with its own request, at its own speed, then joins the shared stream. That
+stream never waits and buffers only its newest data. A reader that falls behind the buffer is
+disconnected, and can reconnect to catch up.
 """
 
 import asyncio
@@ -15,23 +15,23 @@ from croncord.logs.output.reading import closing
 from croncord.protocol.ports import LogKey, Peers
 
 KEPT_BYTES: Final = 1024 * 1024
-"""Of each output that is followed; so far may a reader be behind."""
+"""Buffer size per followed log, and thus how far a reader may lag."""
 _CATCH_UPS: Final = 5
 
 _Place = tuple[str, LogKey]
 
 
 class Upstream:
-    """The outputs of other nodes that somebody on this one follows."""
+    """The shared streams of remote logs that readers on this node follow."""
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
         self._shared: dict[_Place, _Shared] = {}
 
     async def follow(self, address: str, key: LogKey, offset: int) -> AsyncIterator[bytes]:
-        """Yield framed bytes of a node's copy from `offset` on until it is sealed.
+        """Yield the frames of a node's copy from `offset` until it is sealed.
 
-        Raises NotFound, Unreachable: also when the reader was too slow.
+        Raises NotFound or Unreachable, the latter also if the reader is too slow.
         """
         for _ in range(_CATCH_UPS):
             shared = self._running(address, key)
@@ -72,16 +72,16 @@ class Upstream:
 
 
 class _Shared:
-    """A stream that is read once and listened to by many."""
+    """A stream that is read once and fanned out to many readers."""
 
     def __init__(self, stream: AsyncIterator[bytes], offset: int) -> None:
         self.start = self.end = offset
-        """What is in memory."""
+        """The offsets of the buffered data."""
         self.readers = 0
         self.has_ended = False
         self._pieces: deque[bytes] = deque()
         self._failure = "the log stream was interrupted"
-        """Why it ended; empty when all of it was read."""
+        """Why the stream ended; empty if it was read completely."""
         self._changed = asyncio.Event()
         self._pump = asyncio.create_task(self._read(stream))
 
@@ -96,7 +96,7 @@ class _Shared:
                     self._announce()
             self._failure = ""
         except CronCordError as error:
-            self._failure = error.message  # each reader is told
+            self._failure = error.message  # raised to each reader
         finally:
             self.has_ended = True
             self._announce()
@@ -106,7 +106,7 @@ class _Shared:
         self._changed = asyncio.Event()
 
     async def read_from(self, offset: int) -> AsyncIterator[bytes]:
-        """Yield bytes as they come; raises what the stream raised, Unreachable for a slow reader."""
+        """Yield data as it arrives. Raises Unreachable if the stream fails or the reader lags."""
         while True:
             if offset < self.start:
                 raise Unreachable("the client is reading the log too slowly")
@@ -122,7 +122,7 @@ class _Shared:
                 await self._changed.wait()
 
     def _from(self, offset: int) -> bytes:
-        """Return the piece that holds `offset`, from there on."""
+        """Return the rest of the buffered piece that contains `offset`."""
         end = self.end
         for piece in reversed(self._pieces):
             begin = end - len(piece)
@@ -132,6 +132,5 @@ class _Shared:
         return b""
 
     async def stop(self) -> None:
-        """Stop reading."""
         self._pump.cancel()
         await asyncio.wait([self._pump])

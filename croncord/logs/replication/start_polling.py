@@ -1,10 +1,10 @@
-"""Which runs have begun to write: a node is asked about all of its runs at once.
+"""Polls each node, in batches, for the runs that have started writing logs.
 
-A run that is claimed ahead of its time, or waits for its turn on a busy node, has no output to follow
-yet. So nothing is followed before its writer says that it has begun. In a burst most of what has begun
-is over a moment later, and its output comes with that of others. So there a run is followed that has
-printed something and is still active half a second after that was seen; when it is sealed, and its end is
-not told within five seconds, its copy does not wait for that any longer.
+A run that is claimed ahead of time or waits on a busy node has no log yet, so a log is followed
+only once its writer reports that it has started. In a burst, most runs end almost at once and their
+logs are fetched in batches. A run is then followed only if it has printed something and is still
+active half a second later. If its log is sealed but the run's end is not committed within five
+seconds, the copy starts anyway.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from croncord.logs.replication.copying import Reach, Wish
 from croncord.protocol.ports import LogKey, LogStatus
 
 LOOK_SECONDS: Final = 0.5
-"""How soon a run that had not begun is asked for again; its end is told anyhow."""
+"""Poll interval for a run that has not started. Its end is signalled anyway."""
 AT_ONCE: Final = 500
 TOGETHER_SECONDS: Final = 0.05
-"""What is to be asked for so soon is asked for now."""
+"""Polls that are due within this time join the current request."""
 BURST: Final = 20
-"""More runs than that, waited for on one node at a time, are a burst."""
+"""More watched runs than this on one node count as a burst."""
 
 SEALED_LOOKS: Final = 10
 
@@ -37,25 +37,25 @@ class _Watched(NamedTuple):
 
     wish: Wish
     asks_at: float
-    """When to ask next, as the loop counts."""
+    """Event loop time of the next poll."""
     looks: int = 0
-    """How often in a row it was found worth following."""
+    """Consecutive polls that found the run worth following."""
 
 
 class Beginnings:
-    """Active runs of other nodes whose output has not begun. Made and called on the event loop."""
+    """Watches other nodes' active runs until their logs start. Event loop only."""
 
     def __init__(self, reach: Reach, *, begun: Callable[[LogKey, Wish], None]) -> None:
-        """`begun` is told when there is output to follow, or its writer does not say."""
+        """`begun` is called when a log is ready to follow, or its writer does not respond."""
         self._reach = reach
         self._begun = begun
         self._runs: dict[str, dict[LogKey, _Watched]] = {}
-        """By their nodes."""
+        """Watched runs by node."""
         self._looking: dict[str, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
 
     def watch(self, key: LogKey, wish: Wish, *, in_seconds: float) -> None:
-        """Ask for this run's output after that time; repeating it is free."""
+        """Start polling for a log after `in_seconds`. Idempotent."""
         name = wish.sources[0]
         due = asyncio.get_running_loop().time() + in_seconds
         runs = self._runs.setdefault(name, {})
@@ -66,17 +66,16 @@ class Beginnings:
             self._looking[name] = asyncio.create_task(self._look(name), name=f"beginnings-{name}")
 
     def forget(self, key: LogKey) -> None:
-        """Ask for it no more."""
+        """Stop polling for a log."""
         for runs in self._runs.values():
             runs.pop(key, None)
 
     @property
     def watched(self) -> set[LogKey]:
-        """What has not begun yet."""
+        """The logs that are not followed yet."""
         return {key for runs in self._runs.values() for key in runs}
 
     async def stop(self) -> None:
-        """Stop asking."""
         tasks = list(self._looking.values())
         for task in tasks:
             task.cancel()
@@ -122,7 +121,7 @@ class Beginnings:
                 runs[key] = _Watched(run.wish, asks_at, run.looks + 1 if wanted else 0)
 
     async def _held(self, name: str, keys: Sequence[LogKey]) -> Mapping[LogKey, LogStatus | None]:
-        """Return what a node has of these; when it is silent, others may have something of each."""
+        """Return a node's status for each log. If it is unreachable, assume that all have data."""
         silent = dict.fromkeys(keys, _SOMETHING)
         address = self._reach.address_of(name)
         if address is None:
@@ -130,7 +129,7 @@ class Beginnings:
         try:
             statuses = await self._reach.peers.logs_held(address, keys)
         except CronCordError as error:
-            # Each is asked for by itself, which says so again when it fails.
+            # The individual copies report further failures.
             _log.info("could not ask %s which of %d runs have started: %s", name, len(keys), error)
             return silent
         nothing: dict[LogKey, LogStatus | None] = dict.fromkeys(keys)
@@ -138,7 +137,7 @@ class Beginnings:
 
 
 def _looks(status: LogStatus, *, is_burst: bool) -> int:
-    """Return how many looks in a row must find a run like this before it is followed; 0: never."""
+    """Return the consecutive polls with this status needed before following; 0 for never."""
     if not is_burst:
         return 1
     if not status.info.bytes:

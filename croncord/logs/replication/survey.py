@@ -134,7 +134,7 @@ class Survey:
         self._saved, self._saved_at = progress, self._clock.monotonic()
 
     def _note_copies(self) -> None:
-        """Include the copies that others started, such as the repair of a damaged log."""
+        """Include the copies started elsewhere, such as the repair of a corrupted log."""
         keys = self._replicator.fetching | self._replicator.missing
         self._unfinished |= {key.run_id for key in keys}
 
@@ -157,9 +157,10 @@ class Survey:
                 self._rechecked_at[reason] = self._clock.monotonic()
 
     def _is_due(self, reason: Absence) -> bool:
-        """Whether to ask the sources again.
+        """Return whether to query the sources again.
 
-        Lost logs are asked for once after a start, and then only while the loss fails the health check.
+        Lost logs are queried once after startup, and then only while the loss fails the health
+        check.
         """
         total, last = self._gaps.totals[reason], self._rechecked_at.get(reason)
         if last is None:
@@ -228,7 +229,10 @@ class Survey:
         known: Mapping[str, RunGaps],
         ask_again: Absence | None,
     ) -> dict[LogKey, Absence]:
-        """Return the needed logs that no source has. Known gaps keep their reason unless asked again."""
+        """Return the needed logs that no source has.
+
+        Known gaps keep their reason, unless it is `ask_again`.
+        """
         absent: dict[LogKey, Absence] = {}
         queries: dict[LogKey, Query] = {}
         lost: set[LogKey] = set()
@@ -254,7 +258,10 @@ class Survey:
         return absent
 
     def _needs_source(self, need: Need) -> bool:
-        """Whether only another node can help. A partial or recovered log may just need sealing."""
+        """Check whether another node is needed.
+
+        A partial or recovered log may just need sealing.
+        """
         has_digest = bool(need.closed.sha256)
         return has_digest and not need.closed.recovered and self._local.status(need.key) is None
 

@@ -1,17 +1,17 @@
-"""Does what the cluster agreed that this node should do: claim, start, end, report.
+"""Node agent: claims, starts, kills and reports the runs assigned to this node.
 
-It watches its own copy of the agreed state and nothing else. What it does with an attempt:
+It watches only the local copy of the replicated state, and reconciles each attempt:
 
-    pending, assigned here     claim it, many in one proposal
-    running, not in hand       judge it by its note, see `croncord.node.agent.journal`; one that was
-                               claimed for this node together with its assignment has none
-    claimed by another process report it as lost: that process may have started it
-    running, in hand           see it through; end it when its end is asked for
-    in hand, declared lost     say that it runs here, so that it counts as running again
-    in hand, no longer ours    end it
+- Pending and assigned here: claim it, in a batch with others.
+- Running but not tracked here: decide by its `AgentJournal` note. An attempt that was claimed
+  together with its assignment has no note.
+- Claimed by another process: report it as lost, since that process may have started it.
+- Running and tracked: supervise it, and kill it on request.
+- Tracked but declared lost: report that it still runs, so that it counts as running again.
+- Tracked but no longer assigned here: kill it.
 
-What a claim proposal returns is not needed: a claim counts when the applied state says so, also when
-the proposal itself seemed to fail.
+The result of a claim proposal is ignored. A claim counts once the applied state shows it, even if
+the proposal seemed to fail.
 """
 
 import asyncio
@@ -39,22 +39,22 @@ from croncord.state.worker_orders import was_given_to_worker
 log = logging.getLogger(__name__)
 
 CLAIM_AHEAD_SECONDS: Final = 2.0
-"""A run is claimed that long before it is due, not earlier: until then it can be called off."""
+"""A run is claimed at most this long before it is due. Until then it can be withdrawn."""
 CLAIMS: Final = 500
-"""How many claims go into one proposal."""
+"""Maximum number of claims per proposal."""
 SUPERSEDED_GRACE_SECONDS: Final = 10
 PRESSURE_LOOK_SECONDS: Final = 1.0
-"""How soon a node that is short of something looks whether that is over."""
+"""Recheck interval while the node is under resource pressure."""
 
 LOOK_SECONDS: Final = 5.0
-"""How often a node with runs that are due later looks at the clock."""
+"""How often the clock is checked while runs are waiting to become due."""
 
 _RETRY_SECONDS = 0.5
 _DRAIN_LOOK_SECONDS = 0.05
 
 
 class Agent:
-    """Runs on every node. It starts the runner and stops it."""
+    """The agent of one node. It starts and stops the runner."""
 
     def __init__(
         self,
@@ -71,12 +71,13 @@ class Agent:
         instance: str = "",
         runs_jobs: bool = True,
     ) -> None:
-        """Take what it works with.
+        """Create the agent.
 
-        `offset` tells how many milliseconds this node's clock is ahead of the leader's, `pressure`
-        what the machine is too short of to take new runs, `ended_run` a row of the ledger.
-        `instance` identifies this process; see `croncord.node.host.instance`. Without `runs_jobs` it
-        starts no script, not even for a run that was claimed for it.
+        `offset` returns how many milliseconds this node's clock is ahead of the leader's.
+        `pressure` describes any resource shortage that prevents new runs. `ended_run` looks up a
+        record in the run history. `instance` identifies this process; see
+        `croncord.node.host.instance`. Without `runs_jobs`, no script is started, not even for a run
+        that was claimed for this node.
         """
         self._name = name
         self._instance = instance
@@ -109,15 +110,16 @@ class Agent:
         )
         self._news = asyncio.Event()
         self._tasks: dict[LogKey, asyncio.Task[None]] = {}
-        """Attempts this node takes care of, until their results are agreed."""
+        """The attempts that this node tracks, until their results are committed."""
         self._launched: set[LogKey] = set()
-        """Those of them that the runner knows."""
+        """Tracked attempts that were passed to the runner."""
         self._starting: set[LogKey] = set()
-        """Those of them whose script the runner has not started yet: it is made ready ahead."""
+        """Tracked attempts that the runner is preparing ahead and has not started yet."""
         self._ending: set[LogKey] = set()
-        """Those of them that were told to end."""
+        """Tracked attempts that are being killed."""
         self._reported: set[LogKey] = set()
-        """Attempts whose results are agreed; kept while the state still shows them as running."""
+        """Attempts whose results are committed; kept while the state still shows them as
+        running."""
         self._background: set[asyncio.Task[None]] = set()
         self._claiming: asyncio.Task[None] | None = None
         self._reconnecting: asyncio.Task[None] | None = None
@@ -126,14 +128,15 @@ class Agent:
         self._is_draining = False
 
     def is_caught_up(self) -> bool:
-        """Whether the leader may claim runs for this node.
+        """Check whether the leader may claim runs for this node.
 
-        Before that, the node cannot distinguish such a run from one that it started before a reboot.
+        Until it has caught up, the node cannot distinguish such a run from one that it started
+        before a reboot.
         """
         return self._is_caught_up and self._has_identity() and not self._is_draining
 
     async def run(self) -> None:
-        """Take care of this node's runs for ever; cancel to stop. Scripts go on then."""
+        """Manage this node's runs until cancelled. Scripts keep running after that."""
         self._spawn(self._results.run())
         unsubscribe = self._replica.subscribe(lambda *_: self._news.set())
         try:
@@ -154,9 +157,9 @@ class Agent:
             await self._runner.stop()
 
     async def drain(self, *, timeout_seconds: float) -> None:
-        """Claim nothing more; return when what was claimed runs and all results are agreed.
+        """Stop claiming; wait until claimed runs have started and pending results are committed.
 
-        Returns after the timeout in any case: the next start of this node does the rest.
+        Returns after the timeout in any case; the node handles the rest at its next start.
         """
         self._is_draining = True
         give_up_at = self._clock.monotonic() + timeout_seconds
@@ -167,13 +170,13 @@ class Agent:
             await self._clock.sleep(_DRAIN_LOOK_SECONDS)
 
     async def finish(self) -> None:
-        """Claim nothing more; return when nothing is in hand and all results are agreed."""
+        """Stop claiming; wait until all runs have ended and their results are committed."""
         self._is_draining = True
         while self.is_busy():
             await self._clock.sleep(_DRAIN_LOOK_SECONDS)
 
     def is_busy(self) -> bool:
-        """Whether a run is claimed, running or not reported yet, or that is still unknown."""
+        """Check whether any run is claimed, running or unreported, or that is not yet known."""
         if not self._is_caught_up or self._claiming is not None or self._tasks:
             return True
         is_claimed = any(run.state is not RunState.PENDING for run in self._mine().values())
@@ -186,10 +189,10 @@ class Agent:
         return timedelta(milliseconds=self._offset())
 
     async def _catch_up(self) -> None:
-        """Wait until this copy holds all that was agreed before now.
+        """Wait until the local state includes everything committed so far.
 
-        Until then what it says may be outdated: nothing is started for it. What was told to end is
-        ended all the same, for that is never taken back.
+        Until then it may be stale, so nothing is started. Kill requests are still carried out,
+        because they are never withdrawn.
         """
         while True:
             try:
@@ -199,7 +202,7 @@ class Agent:
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 break
-        # Notes on a disk that went back say of what was started since that it is still to be started.
+        # After a disk rollback, notes may show runs as unstarted that have started since.
         is_believed = not self._replica.status().rolled_back
         current = set(self._mine()) if is_believed else set()
         await self._journal.forget(set(self._journal.keys()) - current - self._tasks.keys())
@@ -209,13 +212,13 @@ class Agent:
         self._news.set()
 
     async def _note_unknown(self) -> None:
-        """Note which runs may have been started without a trace on this disk."""
+        """Mark the runs that may have started without a trace on this disk as `unknown`."""
         while True:
             unknown = {
                 key
                 for key, run in self._mine().items()
                 if run.state is not RunState.PENDING
-                # Of one that was claimed along, a `claiming` may have been overtaken by its start.
+                # A run claimed with its assignment may have started despite a `claiming` note.
                 and (self._journal.note(key) is None or was_claimed_along(run))
             } - self._tasks.keys()
             try:
@@ -227,7 +230,7 @@ class Agent:
                 return
 
     def _has_identity(self) -> bool:
-        """Whether this process, and no other with the same name, may start the node's runs."""
+        """Check that this process, not another with the same name, may start the node's runs."""
         me = self._replica.state.nodes.get(self._name)
         return me is None or me.instance in ("", self._instance)
 
@@ -235,7 +238,7 @@ class Agent:
         runs = self._replica.state.runs_of_node(self._name)
         return {LogKey(run.id, run.attempt): run for run in runs}
 
-    # Comparing what is agreed with what is in hand
+    # Reconciling the replicated state with the tracked attempts
 
     def _reconcile(self) -> None:
         mine = self._mine()
@@ -253,13 +256,13 @@ class Agent:
         lost = self._review_unassigned(self._launched - mine.keys())
         if not self._has_identity():
             return
-        if lost:  # until they count again, anything could start beside them
+        if lost:  # until they are reconnected, a conflicting run could start
             self._reconnect(lost)
         else:
             self._claim_due(pending)
 
     def _review_unassigned(self, keys: set[LogKey]) -> list[LogKey]:
-        """Kill the unwanted ones of these attempts; return those that are lost and still run."""
+        """Kill the unwanted ones of these attempts; return those marked lost that still run."""
         lost: list[LogKey] = []
         for key in keys:
             if self._is_lost_and_runs(key):
@@ -272,12 +275,12 @@ class Agent:
         return lost
 
     def _is_held(self, run: Run) -> bool:
-        """Whether a run that was taken for lost is back, and this one may not start beside it."""
+        """Check whether a reconnected lost run blocks this one, by concurrency policy or lock."""
         state = self._replica.state
         return bool(running_beside(state, run) or state.lock_blocker(run.id, run.locks))
 
     def _is_lost_and_runs(self, key: LogKey) -> bool:
-        """Whether the cluster takes an attempt for lost that runs here and may go on."""
+        """Check whether an attempt that is marked as lost still runs here and may continue."""
         state = self._replica.state
         if state.level < 2:
             return False
@@ -286,7 +289,7 @@ class Agent:
 
     def _reconnect(self, keys: Sequence[LogKey]) -> None:
         me = self._replica.state.nodes.get(self._name)
-        # A leader that has not heard from this node would take them for lost again.
+        # A leader that has not heard from this node would mark them as lost again.
         if me is not None and me.up and self._reconnecting is None:
             self._reconnecting = self._spawn(self._say_that_they_run(keys[:CLAIMS]))
 
@@ -315,7 +318,7 @@ class Agent:
             return
         now = self._leader_now()
         me = self._replica.state.nodes.get(self._name)
-        # An ephemeral worker may vanish at any time, and what it has claimed is then lost.
+        # An ephemeral worker may vanish at any time, and its claimed runs are then lost.
         ahead = 0.0 if me is not None and me.ephemeral_seconds else CLAIM_AHEAD_SECONDS
         early = {key: (run.due_at - now).total_seconds() for key, run in pending.items()}
         due = [
@@ -335,7 +338,7 @@ class Agent:
         if short_of:
             waits.append(PRESSURE_LOOK_SECONDS)
         if waits:
-            # In short steps: the clock may be corrected, or the machine sleep.
+            # Sleep in short steps: the clock may be corrected or the host suspended.
             self._alarm = self._spawn(self._wake_in(min(*waits, LOOK_SECONDS)))
 
     def _short_of(self) -> str:
@@ -346,16 +349,16 @@ class Agent:
         return short_of
 
     def _is_too_late(self, run: Run, now: datetime) -> bool:
-        """Whether it may not start any more; the leader will say so in its row."""
+        """Check whether the run's start window has passed. The leader records that."""
         job = self._replica.state.job_version(run.job_id, run.job_version)
         return job is not None and start_window.has_passed(run, job.spec.misfire, now)
 
     def _is_unwanted(self, key: LogKey) -> bool:
-        """Whether the process of an attempt that is not ours any more should end."""
+        """Check whether to kill an attempt that is no longer assigned to this node."""
         run = self._replica.state.run(key.run_id)
-        if run is None:  # not lost, or nothing could correct the row any more
+        if run is None:  # not lost, or its record can no longer be corrected
             return self._is_caught_up
-        # What was declared lost is seen through, unless somebody had asked for its end.
+        # A lost run may finish, unless a kill was requested.
         is_over = not run.is_open and (run.state is not RunState.LOST or run.kill is not None)
         return run.attempt > key.attempt or is_over
 
@@ -384,8 +387,8 @@ class Agent:
             self._news.set()
 
     async def _note_claims(self, keys: Sequence[LogKey]) -> None:
-        """Note what is to be claimed; what starts as soon as it is claimed needs no second note."""
-        # Of a disk that went back a `starting` is not believed, see `_is_surely_unstarted`.
+        """Journal the claims. A run that starts at once gets its `starting` note directly."""
+        # After a disk rollback, `starting` is not trusted; see `_is_surely_unstarted`.
         mine = {} if self._replica.status().rolled_back else self._mine()
         at_once = {key for key in keys if self._starter.starts_at_once(mine.get(key))}
         notes = {Note.STARTING: at_once, Note.CLAIMING: set(keys) - at_once}
@@ -393,7 +396,7 @@ class Agent:
             *(self._journal.write(note, sorted(noted)) for note, noted in notes.items() if noted)
         )
 
-    # One attempt
+    # Single attempts
 
     def _start_task(self, key: LogKey, attempt: Coroutine[Any, Any, RunResult]) -> None:
         self._tasks[key] = asyncio.create_task(self._run_attempt(key, attempt))
@@ -405,7 +408,7 @@ class Agent:
             self._drop(key)
             await self._journal.forget([key])
             return
-        # Whatever broke, the run must not stay open for ever: this node cannot tell how it ends.
+        # The outcome is unknown after any error, but the run must not stay active forever.
         except Exception as error:
             log.exception("cannot track attempt %d of run %s", key.attempt, key.run_id)
             detail = f"the node could not track the run: {error!r}"
@@ -413,7 +416,7 @@ class Agent:
         self._results.submit(result)
 
     async def _resume_attempt(self, key: LogKey, claimed_by: str) -> RunResult:
-        """Take up an attempt that the state gives to this node and that nobody here knows of."""
+        """Start or adopt an attempt that the state assigns to this node and that is untracked."""
         note = self._journal.note(key)
         if note is Note.STARTING and not self._is_surely_unstarted(key):
             return self._lost(key, "the node restarted while the run was starting or running")
@@ -434,9 +437,9 @@ class Agent:
         return await self._starter.start(key) or await self._follow(key)
 
     def _is_surely_unstarted(self, key: LogKey) -> bool:
-        """Whether a script that the runner does not know of never began.
+        """Check whether a script unknown to the runner is certain never to have started.
 
-        It finds each that began, as long as the machine was not restarted and its disk did not go back.
+        The runner finds every started script, unless the host rebooted or its disk was rolled back.
         """
         return self._journal.is_of_this_boot(key) and not self._replica.status().rolled_back
 
@@ -448,16 +451,17 @@ class Agent:
         finally:
             self._starting.discard(request.key)
         run = self._replica.state.open_runs.get(request.key.run_id)
-        if run is None or run.attempt != request.key.attempt:  # it may have been taken for lost
+        if run is None or run.attempt != request.key.attempt:  # it may have been marked as lost
             self._news.set()
 
     async def _follow(self, key: LogKey) -> RunResult:
         end = await self._runner.wait(key)
-        # Nothing has ended in the future: then this machine's clock was set back since the start.
+        # A finish time in the future means that this host's clock was set back during the run.
         ahead = self._ahead() + max(timedelta(), end.finished_at - self._clock.now())
         run = self._replica.state.open_runs.get(key.run_id)
         if run is not None and end.started_at is not None:
-            # It waited for its instant; how far the clocks are apart is known to some milliseconds only.
+            # The run waited until it was due, but the clock offset is accurate only to a few
+            # milliseconds.
             ahead = min(ahead, end.started_at - run.due_at)
         state = self._replica.state
         sealed_for = audience(state, state.run(key.run_id))
@@ -474,7 +478,7 @@ class Agent:
     async def _kill(self, key: LogKey, grace_seconds: int, *, report: bool) -> None:
         try:
             await self._runner.kill(key, grace_seconds=grace_seconds)
-        except NotFound:  # it ended and its result was agreed meanwhile
+        except NotFound:  # it ended and its result was committed meanwhile
             return
         except OSError as error:
             log.warning("could not kill run %s: %s", key.run_id, error)

@@ -1,7 +1,7 @@
-"""Encryption of the true values of outputs, which only downstream scripts may see.
+"""Encryption of unmasked output values, which only downstream scripts may read.
 
 At feature level 4, each output whose visible value contains `***` has an encrypted value, even if
-the script printed the asterisks itself. Without one, the true value is unknown.
+the script printed the asterisks itself. Without one, the unmasked value is unknown.
 """
 
 from collections.abc import Collection, Iterable
@@ -87,7 +87,7 @@ def true_outputs(
 
 
 def withheld_unless_for(text: str, run: Run, readers: Iterable[Collection[str]]) -> str:
-    """Return a decrypted output, or a placeholder if no job with any of these tags may have it."""
+    """Return the decrypted output, or a placeholder if none of the readers may see it."""
     has_secrets = msgspec.json.decode(text, type=_Unmasked).secrets
     if not has_secrets or any(_is_trusted(run, tags) for tags in readers):
         return text

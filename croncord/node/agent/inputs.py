@@ -140,11 +140,11 @@ class InputSource:
         return self._replica.state.run(run_id) or self._ended_run(run_id)
 
     async def _upstream_runs(self, run: Run) -> list[Run]:
-        """Return the records. Raises NotFound, also while this node still copies the run history."""
+        """Return the records. Raises NotFound, also while the run history is still being copied."""
         found = {run_id: self._find(run_id) for run_id in upstream_ids(run)}
         if absent := [run_id for run_id, each in found.items() if each is None]:
             with suppress(CronCordError):
-                await self._replica.barrier()  # makes a worker's member look again
+                await self._replica.barrier()  # makes a worker's member look it up again
             raise NotFound(
                 f"the record of upstream run {absent[0]} no longer exists, so its outputs and "
                 "artifacts are missing",
@@ -155,7 +155,7 @@ class InputSource:
     async def _artifacts(
         self, key: LogKey, upstream: UpstreamInputs, runs: Sequence[Run]
     ) -> UpstreamFiles | None:
-        """Download the artifacts, if need be only the required ones. Raises NotStarted."""
+        """Download the artifacts, falling back to only the required ones. Raises NotStarted."""
         runs = [run for run in runs if run.files.count or run.files.left_out]
         if not runs:
             return None
@@ -175,7 +175,7 @@ class InputSource:
         return files
 
     async def _retried(self, key: LogKey, fetch: Callable[[], Awaitable[T]]) -> T:
-        """Repeat `fetch` for up to `FETCH_SECONDS`, then raise its error."""
+        """Retry `fetch` for up to `FETCH_SECONDS`, then raise its error."""
         give_up_at = self._clock.monotonic() + FETCH_SECONDS
         while not self._is_killed(key):
             try:
@@ -198,7 +198,7 @@ def _fetch_failure(runs: Sequence[Run], error: Exception) -> str:
 
 
 def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[str, str]:
-    """Return the job's variables, those of this run only, and those that CronCord sets."""
+    """Return the job's variables, the run's own, and those that CronCord sets."""
     nominal_time = run.nominal_time.astimezone(UTC).replace(tzinfo=None)
     return {
         **job.spec.environment,
@@ -221,8 +221,8 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
 def job_secrets(state: ClusterState, spec: JobSpec, vault: Vault | None) -> dict[str, str]:
     """Return the values of a job's secrets by name.
 
-    Raises NotFound when one is not there, or not for this job, any more; StoreError when it cannot be
-    read here.
+    Raises NotFound if one no longer exists or is no longer available to the job, and StoreError if
+    this node cannot decrypt it.
     """
     found: dict[str, str] = {}
     for name in spec.secrets:
@@ -236,7 +236,7 @@ def job_secrets(state: ClusterState, spec: JobSpec, vault: Vault | None) -> dict
 
 
 def given_secrets(run: Run, vault: Vault | None) -> dict[str, str]:
-    """Return the values of a run's secret parameters. Raises StoreError when one cannot be read here."""
+    """Return a run's decrypted secret parameters. Raises StoreError if decryption fails."""
     found: dict[str, str] = {}
     for given in run.secrets:
         try:

@@ -1,22 +1,22 @@
-"""What a node wrote down before it acted, so that after a crash it knows what it may do.
+"""The agent's write-ahead journal, which prevents duplicate starts after a crash.
 
-A note is durable before the deed: `claiming` before a claim is proposed, `starting` before a script
-is started. After a restart a run that is this node's by agreement is judged by its note:
+A note is durable before the action: `claiming` before a claim is proposed, `starting` before a
+script is started. After a restart, a run assigned to this node is handled by its note:
 
-    claiming   it was not started: it may be
-    starting   it was started, or was about to be: ask the runner. If that knows nothing it was not
-               started, unless the machine was restarted since: then the run is lost
-    unknown    whether it ran cannot be known, so it is lost
-    none       the leader claimed it for this node, and it starts without a note: ask the runner. If that knows
-               nothing it was not started
+- `claiming`: it was not started and may be started now.
+- `starting`: ask the runner. If the runner does not know it, it was not started, unless the host
+  has rebooted since; then the run is lost.
+- `unknown`: it may or may not have run, so it is lost.
+- No note: the leader claimed it for this node, and such runs start without a note. If the runner
+  does not know it, it was not started.
 
-The runner's directories are not flushed. So after a restart of the machine, as on a disk without notes or one that
-went back in time, a node first notes `unknown` for what it is said to have in hand and may have started without a
-trace. The line `whole` says that this was done, until the machine's next start.
+The runner's directories are not synced. After a reboot, or if the notes are missing or the disk was
+rolled back, the node therefore first writes `unknown` for its active runs that may have started
+without a trace. The line `whole` records that step and is valid until the next reboot.
 
-The file has a line per note, `claiming RUN ATTEMPT`; the last line about an attempt counts, and
-`done` takes it away. Notes below a line `boot ID` were made while the machine had that boot id. What is
-torn at the end was never acknowledged and is ignored.
+The file has one line per note, such as `claiming RUN ATTEMPT`. The last line for an attempt wins,
+and `done` removes it. Notes after a line `boot ID` were written under that boot ID. A torn last
+line was never acknowledged and is ignored.
 """
 
 import asyncio
@@ -31,11 +31,11 @@ from croncord.errors import StoreError
 from croncord.protocol.ports import LogKey
 
 REWRITE_BYTES: Final = 1024 * 1024
-"""A file that has grown by so much is written afresh without what is done."""
+"""After growing by this much, the file is rewritten without the finished attempts."""
 
 
 class Note(StrEnum):
-    """What the node was about to do."""
+    """The action that the node was about to take."""
 
     CLAIMING = "claiming"
     STARTING = "starting"
@@ -49,33 +49,33 @@ _log = logging.getLogger(__name__)
 
 
 class AgentJournal(Protocol):
-    """Where notes are kept."""
+    """Storage for the agent's notes."""
 
     @property
     def is_whole(self) -> bool:
-        """Whether a run without a note, which the runner does not know, was surely not started."""
+        """Whether a run that has no note and is unknown to the runner was never started."""
 
     async def make_whole(self, unknown: Sequence[LogKey]) -> None:
-        """Note what may have been started without a note: all else was not. Raises StoreError."""
+        """Mark these attempts as `unknown` and the journal as complete. Raises StoreError."""
 
     def note(self, key: LogKey) -> Note | None:
-        """Return the last note about an attempt."""
+        """Return the latest note for an attempt."""
 
     def is_of_this_boot(self, key: LogKey) -> bool:
-        """Whether the machine has run on since that note was made."""
+        """Check whether the attempt's note was written since the last reboot."""
 
     async def write(self, note: Note, keys: Sequence[LogKey]) -> None:
-        """Make a note about each; durable when this returns. Raises StoreError."""
+        """Write a note for each attempt durably. Raises StoreError."""
 
     async def forget(self, keys: Iterable[LogKey]) -> None:
-        """Take notes away; harmless when a crash undoes it."""
+        """Remove notes. It is harmless if a crash undoes this."""
 
     def keys(self) -> list[LogKey]:
-        """All attempts with a note."""
+        """Return all attempts that have a note."""
 
 
 class VolatileJournal:
-    """Notes in memory, for tests and simulations; give the same one to the next life."""
+    """In-memory journal for tests and simulations. Reuse it across simulated restarts."""
 
     def __init__(self) -> None:
         self._notes: dict[LogKey, Note] = {}
@@ -83,48 +83,45 @@ class VolatileJournal:
         self.is_whole = False
 
     async def make_whole(self, unknown: Sequence[LogKey]) -> None:
-        """Note what may have been started without a note."""
         await self.write(Note.UNKNOWN, unknown)
         self.is_whole = True
 
     def reboot(self) -> None:
-        """Have the machine restarted."""
+        """Simulate a host reboot."""
         self._earlier.update(self._notes)
         self.is_whole = False
 
     def note(self, key: LogKey) -> Note | None:
-        """Return the last note about an attempt."""
+        """Return the latest note for an attempt."""
         return self._notes.get(key)
 
     def is_of_this_boot(self, key: LogKey) -> bool:
-        """Whether the machine has run on since that note was made."""
+        """Check whether the attempt's note was written since the last reboot."""
         return key not in self._earlier
 
     async def write(self, note: Note, keys: Sequence[LogKey]) -> None:
-        """Make a note about each."""
         self._notes.update(dict.fromkeys(keys, note))
         self._earlier.difference_update(keys)
 
     async def forget(self, keys: Iterable[LogKey]) -> None:
-        """Take notes away."""
         for key in keys:
             self._notes.pop(key, None)
 
     def keys(self) -> list[LogKey]:
-        """All attempts with a note."""
+        """Return all attempts that have a note."""
         return list(self._notes)
 
 
 class FileJournal:
-    """Notes in a file. Calls that come while the disk is busy share its next flush."""
+    """File-backed journal. Calls made during a flush share the next one."""
 
     def __init__(self, path: Path, *, boot: str = "") -> None:
-        """`boot` is the id of the machine's last start; empty when it is not known."""
+        """`boot` is the host's boot ID; empty if it is unknown."""
         self._path = path
         self._boot = boot
         self._notes: dict[LogKey, Note] = {}
         self._earlier: set[LogKey] = set()
-        """Attempts whose note was made before the machine was restarted, for all that is known."""
+        """Attempts whose note may predate the last reboot."""
         self.is_whole = False
         self._unwritten: list[str] = []
         self._writing = asyncio.Lock()
@@ -133,7 +130,7 @@ class FileJournal:
         self._grown_bytes = 0
 
     def open(self) -> None:
-        """Read the file and write it afresh. Blocks. Raises StoreError."""
+        """Load and compact the file. Blocks. Raises StoreError."""
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
             if self._path.exists():
@@ -143,30 +140,29 @@ class FileJournal:
             raise self._refusal(error) from error
 
     def close(self) -> None:
-        """Let go of the file."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1
 
     def note(self, key: LogKey) -> Note | None:
-        """Return the last note about an attempt."""
+        """Return the latest note for an attempt."""
         return self._notes.get(key)
 
     def is_of_this_boot(self, key: LogKey) -> bool:
-        """Whether the machine has run on since that note was made."""
+        """Check whether the attempt's note was written since the last reboot."""
         return key not in self._earlier
 
     def keys(self) -> list[LogKey]:
-        """All attempts with a note."""
+        """Return all attempts that have a note."""
         return list(self._notes)
 
     async def make_whole(self, unknown: Sequence[LogKey]) -> None:
-        """Note what may have been started without a note: all else was not. Raises StoreError."""
+        """Mark these attempts as `unknown` and the journal as complete. Raises StoreError."""
         await self.write(Note.UNKNOWN, unknown)
         await self._write_lines([f"{_WHOLE}\n"])
 
     async def write(self, note: Note, keys: Sequence[LogKey]) -> None:
-        """Make a note about each; durable when this returns. Raises StoreError."""
+        """Write a note for each attempt durably. Raises StoreError."""
         await self._write_lines([_line(note, key) for key in keys])
 
     async def _write_lines(self, lines: Sequence[str]) -> None:
@@ -176,14 +172,14 @@ class FileJournal:
         await asyncio.shield(self._next_flush)
 
     async def forget(self, keys: Iterable[LogKey]) -> None:
-        """Take notes away; written with the next note."""
+        """Remove notes. The removal is written with the next note."""
         for key in keys:
             if self._notes.pop(key, None) is not None:
                 self._unwritten.append(_line(_DONE, key))
 
     async def _flush(self) -> None:
         async with self._writing:
-            self._next_flush = None  # who comes from here on needs another one
+            self._next_flush = None  # later callers need another flush
             lines, self._unwritten = self._unwritten, []
             text = "".join(lines)
             whole = self._text() + text
@@ -191,16 +187,16 @@ class FileJournal:
                 await asyncio.to_thread(self._keep, text, whole)
             except OSError as error:
                 raise self._refusal(error) from error
-            for line in lines:  # before the next flush, which may write the file afresh
+            for line in lines:  # before the next flush, which may rewrite the file
                 self._take(line, is_present=True)
 
     def _keep(self, text: str, whole: str) -> None:
-        """Append the text; or write the file afresh, when it has grown or refuses."""
+        """Append `text`, or rewrite the file if it has grown too much or the append fails."""
         if self._grown_bytes <= REWRITE_BYTES:
             try:
                 self._append(text)
             except OSError as error:
-                # What a failed flush has left in the file is not known, so it is not continued.
+                # The file's contents are unknown after a failed flush, so stop appending to it.
                 _log.info("rewriting %s after a failed write: %s", self._path, error)
             else:
                 return

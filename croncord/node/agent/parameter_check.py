@@ -30,9 +30,9 @@ class ParameterCheck:
         self._slots = asyncio.Semaphore(_PROCESSES_MAX)
 
     async def values(self, spec: JobSpec, run: Run, secrets: Mapping[str, str]) -> dict[str, str]:
-        """Return the values that are not secret, as the script gets them.
+        """Return the non-secret values as they are passed to the script.
 
-        Raises ValueError, which names the invalid parameters but never a secret value; OSError.
+        Raises OSError, or a ValueError that names the invalid parameters but never a secret value.
         """
         values: dict[str, str] = {}
         errors: list[str] = []
@@ -91,7 +91,7 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
 
 
 def _inherited_kind(run: Run, name: str) -> str:
-    """Return how the workflow run was given a value of that name; empty if it was not."""
+    """Return the kind of the inherited value with that name, or "" if there is none."""
     inherited = run.inherited
     if any(secret.name == name for secret in inherited.secrets):
         return "secret"

@@ -1,4 +1,4 @@
-"""Gets results agreed: many at once, and as often as it takes."""
+"""Commits run results in batches, retrying until they succeed."""
 
 import asyncio
 import logging
@@ -37,9 +37,9 @@ def result_of(
     vault: Vault | None = None,
     sealed_for: tuple[str, ...] | None = None,
 ) -> RunResult:
-    """Return the result of a process that ended.
+    """Convert a finished process to a run result.
 
-    `ahead` is how much this node's clock is ahead of the leader's: rows tell the leader's time.
+    `ahead` is this node's clock offset from the leader. Run records use the leader's time.
     """
     if end.outcome == "exited":
         state, reason = (RunState.SUCCEEDED if end.exit_code == 0 else RunState.FAILED), None
@@ -67,7 +67,7 @@ def result_of(
 
 
 def unstarted(key: LogKey, state: RunState, reason: Reason, at: datetime, detail: str) -> RunResult:
-    """Return the result of an attempt that has no process to tell about. `at`: leader's time."""
+    """Return the result of an attempt that has no process. `at` is in the leader's time."""
     return RunResult(
         run_id=key.run_id,
         attempt=key.attempt,
@@ -86,7 +86,7 @@ LONGEST_PAUSE_SECONDS: Final = 5.0
 
 
 class ResultQueue:
-    """Holds results until the cluster has agreed on them. Repeating one is harmless."""
+    """Holds results until they are committed. Submitting a result twice is harmless."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class ResultQueue:
         leader_now: Callable[[], datetime],
         on_agreed: Callable[[Sequence[RunResult]], Awaitable[None]],
     ) -> None:
-        """`on_agreed` is told which results need not be kept any longer."""
+        """`on_agreed` is called with the results that no longer need to be stored."""
         self._name = name
         self._replica = replica
         self._clock = clock
@@ -108,16 +108,15 @@ class ResultQueue:
 
     @property
     def is_empty(self) -> bool:
-        """Whether everything handed in is agreed."""
+        """Whether all submitted results are committed."""
         return not self._results
 
     def submit(self, result: RunResult) -> None:
-        """Take a result."""
         self._results.append(result)
         self._arrived.set()
 
     async def run(self) -> None:
-        """Get results agreed for ever; cancel to stop."""
+        """Commit results until cancelled."""
         pause_seconds = FIRST_PAUSE_SECONDS
         while True:
             await self._arrived.wait()
@@ -128,7 +127,7 @@ class ResultQueue:
                 )
                 outcome = await self._replica.propose(command)
             except CronCordError as error:
-                # Kept, and said again: the state machine ignores what it knows already.
+                # Retrying is safe: the state machine ignores duplicate results.
                 log.warning("could not commit %d run results yet: %s", len(self._results), error)
                 await self._clock.sleep(pause_seconds)
                 pause_seconds = min(2 * pause_seconds, LONGEST_PAUSE_SECONDS)

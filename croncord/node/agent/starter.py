@@ -1,7 +1,7 @@
-"""From a claimed run to a started script: wait until it is nearly due, ask once more, note it, launch.
+"""Starts a claimed run: waits until it is nearly due, rechecks it, journals it, launches it.
 
-A run is due when its instant has come both by the leader's time and by this machine's clock: a script
-that asks for the date at midnight must not read that of the day before.
+A run is due only when both the leader's clock and the local clock have reached its time, so that a
+script that reads the date at midnight never sees the previous day.
 """
 
 from collections.abc import Awaitable, Callable
@@ -25,22 +25,24 @@ from croncord.state.commands import RunResult
 from croncord.state.port import AgreedState
 
 LATE_SECONDS: Final = 5.0
-"""Who is so late with a start, because the machine slept or restarted, asks the cluster first."""
+"""A start that is later than this, e.g. after a suspend or restart, is first confirmed with the
+cluster."""
 HEAD_START_SECONDS: Final = 0.4
-"""So long before its instant a start is noted and its shim made, which then waits for it."""
+"""Lead time for journaling a start and creating its shim, which then waits for the start time."""
 CROWD_HEAD_START_SECONDS: Final = 2.0
-"""The same for one of many that are due at once, here or on nodes that may share this machine: as soon as it is claimed."""
+"""Lead time for a run in a burst, here or on nodes that may share this host. In effect, it is
+prepared as soon as it is claimed."""
 GIVEN_EARLY_SECONDS: Final = 1.5
-"""What got its node earlier than that is one of many: the leader decides such runs sooner."""
+"""A run assigned earlier than this is part of a burst, because the leader assigns those sooner."""
 SET_BACK_SECONDS: Final = 10.0
-"""Runs are claimed two seconds ahead. More to wait than this means that a clock was set back."""
+"""Runs are claimed two seconds ahead, so a longer wait than this means a clock was set back."""
 
 _LOOK_SECONDS = 1.0
 _RETRY_SECONDS = 0.5
 
 
 class AssignmentRevoked(Exception):
-    """The run is no longer this node's to start."""
+    """The run is no longer assigned to this node."""
 
 
 class Starter:
@@ -59,9 +61,10 @@ class Starter:
         vault: Vault | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
     ) -> None:
-        """`clock` is that of the machine, `leader_now` the time that counts on the leader.
+        """Create the starter.
 
-        `ended_run` finds a row that the agreed state has no more.
+        `clock` is the host's clock, and `leader_now` returns the leader's time. `ended_run` looks
+        up a run record that is no longer in the replicated state.
         """
         self._name = name
         self._replica = replica
@@ -80,13 +83,16 @@ class Starter:
         self._pace = Pace()
 
     def starts_at_once(self, run: Run | None) -> bool:
-        """Whether nothing but its claim keeps a run from starting."""
+        """Check whether the run can start as soon as it is claimed."""
         if run is None or run.upstream or run.joined or run.given is not None:
             return False
         return max(self._early_seconds(run)) <= 0
 
     async def start(self, key: LogKey) -> RunResult | None:
-        """Return None when it is launched, else how it ended without a start. Raises AssignmentRevoked."""
+        """Launch the run and return None, or return its result if it cannot start.
+
+        Raises AssignmentRevoked.
+        """
         try:
             return await self._start(key)
         except NotStarted as outcome:
@@ -136,18 +142,19 @@ class Starter:
         return None
 
     def _instant_of(self, run: Run) -> float:
-        """Return when the script may start, on this machine's monotonic clock."""
-        # In this order: who loses the processor between the readings is late by that, not early.
+        """Return the earliest start time, on this host's monotonic clock."""
+        # Read the clocks in this order, so that preemption in between delays the start instead of
+        # advancing it.
         early_seconds = max(0.0, *self._early_seconds(run))
         return self._clock.monotonic() + early_seconds
 
     def _early_seconds(self, run: Run) -> tuple[float, float]:
-        """Return how long it is until the run is due, by the leader's time and by this machine's."""
+        """Return the seconds until the run is due, by the leader's and by the local clock."""
         by_leader = (run.due_at - self._leader_now()).total_seconds()
         return by_leader, (run.due_at - self._clock.now()).total_seconds()
 
     async def _wait_until_due(self, key: LogKey) -> Run:
-        """Return the run as it is just before it may start, or as soon as its end is asked for.
+        """Wait until just before the start time or until a kill request, and return the run.
 
         Raises NotStarted.
         """
@@ -162,10 +169,10 @@ class Starter:
             if by_machine > SET_BACK_SECONDS and by_leader < -SET_BACK_SECONDS:
                 behind_seconds = by_machine - by_leader
                 raise NotStarted(f"the node's clock is {behind_seconds:.0f} s behind the leader's")
-            # To the millisecond: clocks are not exact enough for steps much shorter.
+            # Round to milliseconds, because the clocks are too coarse for shorter sleeps.
             wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
             if wait_seconds > 0:
-                # In short steps: the clock or its offset may be corrected meanwhile.
+                # Sleep in short steps, because the clock or its offset may be corrected meanwhile.
                 await self._clock.sleep(min(wait_seconds, _LOOK_SECONDS))
             elif not is_confirmed and _lateness_seconds(run, by_leader) > LATE_SECONDS:
                 is_confirmed = await self._ask_again()
@@ -173,10 +180,10 @@ class Starter:
                 return run
 
     async def _ask_again(self) -> bool:
-        """Catch up with what was agreed meanwhile; returns whether that worked."""
+        """Catch up with the replicated state, and return whether that succeeded."""
         try:
             await self._replica.barrier()
-        except CronCordError:  # no majority: nothing starts this late without its word
+        except CronCordError:  # no quorum, and a start this late needs confirmation
             await self._clock.sleep(_RETRY_SECONDS)
             return False
         return True
@@ -192,25 +199,25 @@ class Starter:
 
 
 def _with_trusted_tags(job: Job) -> Job:
-    """Return the job without the tags that give it no secrets."""
+    """Return the job with only the tags that grant access to secrets."""
     spec = msgspec.structs.replace(job.spec, tags=job.trusted_tags)
     return msgspec.structs.replace(job, spec=spec)
 
 
 def _lateness_seconds(run: Run, early_seconds: float) -> float:
-    """Return how long ago it should have started, given how long it is until it is due."""
+    """Return how late the start is, counted from the due time or the claim, if that is later."""
     claimed_late = (run.claimed_at or run.due_at) - run.due_at
     return -early_seconds - max(0.0, claimed_late.total_seconds())
 
 
 def was_claimed_along(run: Run) -> bool:
-    """Whether a run that was due got its node and was claimed in one breath: it starts without a note."""
+    """Check whether a due run was assigned and claimed at once, so it needs no journal entry."""
     return run.claimed_at is not None and run.due_at <= run.claimed_at == run.assigned_at
 
 
 def head_start_seconds(run: Run) -> float:
-    """Return how long before its instant a run is made ready."""
-    # Not from `due_at`: a jitter or a delay moves that, and such a run is due alone.
+    """Return how long before its start time a run is prepared."""
+    # Not `due_at`, because jitter or a delay shifts it, and such a run is not part of a burst.
     given_ahead = run.nominal_time - (run.assigned_at or run.nominal_time)
     is_one_of_many = given_ahead.total_seconds() > GIVEN_EARLY_SECONDS
     return CROWD_HEAD_START_SECONDS if is_one_of_many else HEAD_START_SECONDS

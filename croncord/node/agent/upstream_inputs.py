@@ -1,4 +1,4 @@
-"""What a workflow step gets from its upstream runs, and what is missing from that."""
+"""The inputs that a workflow step receives from its upstream runs, and any that are missing."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -47,7 +47,6 @@ class UpstreamInputs:
         return needs_success and run.state is RunState.SUCCEEDED
 
     def note_missing(self, run: Run, cause: str) -> None:
-        """Record that an input from that run is missing."""
         self._missing.append((run, cause))
 
     def missing(self, *, required: bool) -> str:
@@ -63,12 +62,12 @@ class UpstreamInputs:
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """The parts of the outputs that must be masked, also in the form that `as_json` gives them."""
+        """The substrings of the outputs that must be masked, both plain and JSON-escaped."""
         plain = {it for outputs in self._outputs.values() for it in outputs.secrets}
         return tuple(sorted(plain | {msgspec.json.encode(it).decode()[1:-1] for it in plain}))
 
     def variables(self) -> dict[str, str]:
-        """Return the outputs as variables. Of several with one name, the last run's counts."""
+        """Return the outputs as environment variables. The last run wins a name conflict."""
         values: dict[str, str] = {}
         for run in self._runs:
             outputs = self._outputs[run.id]
@@ -89,7 +88,7 @@ class UpstreamInputs:
 
 
 def cause_variables(cause: Run) -> dict[str, str]:
-    """Return the variables that describe the run that caused a step."""
+    """Return the variables that describe the run that triggered a step."""
     return {
         f"CRONCORD_UPSTREAM_{name.upper()}": "" if value is None else str(value)
         for name, value in _result(cause).items()

@@ -1,4 +1,4 @@
-"""The daemon's own process: its limit of open files, and what it takes of the machine."""
+"""Open file limit and resource metrics of the daemon process."""
 
 import logging
 import resource
@@ -12,11 +12,11 @@ from croncord.metrics import Family, counter, gauge
 log = logging.getLogger(__name__)
 
 _OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)
-"""What this process began with."""
+"""The soft and hard limits at process start."""
 
 
 def raise_open_files() -> None:
-    """Let this process open as many files as it may: every connection is one."""
+    """Raise the soft open file limit to the hard limit, since each connection needs a file."""
     soft, hard = _OPEN_FILES
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -25,7 +25,7 @@ def raise_open_files() -> None:
 
 
 def restore_open_files(pid: int) -> None:
-    """Give a child the limit that this process began with: select(2) fails beyond 1,024."""
+    """Restore the original limit for a child, because select(2) fails above 1,024 descriptors."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     if limits == _OPEN_FILES:
         return
@@ -40,13 +40,12 @@ def restore_open_files(pid: int) -> None:
 
 
 class OwnProcess:
-    """Measures the daemon under the names of Prometheus' clients; its scripts are not in it."""
+    """Standard Prometheus process metrics for the daemon, excluding its scripts."""
 
     def __init__(self) -> None:
         self._process = psutil.Process()
 
     def figures(self) -> Iterable[Family]:
-        """Return processor time, memory, descriptors, threads and the time of the start."""
         with self._process.oneshot():
             spent, memory = self._process.cpu_times(), self._process.memory_info()
             began, threads = self._process.create_time(), self._process.num_threads()

@@ -1,4 +1,4 @@
-"""What a node finds wrong with its own disk, told to the leader with its vitals."""
+"""Health checks for a node's own disk, reported to the leader with its vitals."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
@@ -9,11 +9,11 @@ from croncord.errors import StoreError
 from croncord.state.port import Replica
 
 TOLD_SECONDS: Final = 3600.0
-"""For how long a disk that went back in time is told after its node counts again: it takes seconds."""
+"""How long a disk rollback is reported after the resync, which itself takes only seconds."""
 
 
 class DiskCheck:
-    """Asks the journal and the stores; waits for nothing."""
+    """Checks the Raft log and the stores for write failures. Never blocks."""
 
     def __init__(
         self,
@@ -23,9 +23,9 @@ class DiskCheck:
         stores: Mapping[str, Callable[[], StoreError | None]],
         no_room: Callable[[], str] = str,
     ) -> None:
-        """Take whom to ask; `stores` tell by name why they cannot write at present.
+        """Create the check. `stores` maps names to functions that return a write error, if any.
 
-        `no_room` tells why output of runs is dropped though the disk would take it.
+        `no_room` returns why logs are dropped although the disk is writable.
         """
         self._no_room = no_room
         self._replica = replica
@@ -34,7 +34,7 @@ class DiskCheck:
         self._filled_at: float | None = None
 
     def look(self) -> tuple[HealthCheck, ...]:
-        """Return what is wrong now."""
+        """Return the current problems."""
         return tuple(self._found())
 
     def _found(self) -> Iterator[HealthCheck]:

@@ -1,8 +1,8 @@
-"""Freezes this node's daemon for a drill. Real processes are stopped, and others start them again.
+"""Suspends this node's daemon with SIGSTOP for a failover drill.
 
-The daemon cannot end its own freeze, so it starts two watchers (`freezer_worker`) in a session of
-their own. Both know when it is over; either is enough, and the end of the daemon or of the request
-that asked changes nothing. Scripts, shims and the runner are other processes and go on.
+The daemon cannot resume itself, so it starts two watcher processes (`freezer_worker`) in a separate
+session. Either one resumes it on time, even if the request is cancelled. Scripts, shims and the
+runner are separate processes and keep running.
 """
 
 import asyncio
@@ -20,13 +20,13 @@ _log = logging.getLogger(__name__)
 
 
 class Freezer:
-    """Takes one order at a time."""
+    """Handles one freeze request at a time."""
 
     def __init__(self) -> None:
         self._under_way: asyncio.Task[None] | None = None
 
     async def freeze(self, order: FreezeOrder) -> None:
-        """Have this process stopped half a second from now. Raises Conflict while one is under way."""
+        """Suspend this process in half a second. Raises Conflict if a freeze is in progress."""
         if self._under_way is not None and not self._under_way.done():
             raise Conflict(
                 "a failover drill is already freezing this node",
@@ -51,7 +51,7 @@ class Freezer:
         if await process.wait() == 0:
             _log.warning("the failover drill has finished; this node has resumed")
         else:
-            # The first process of a container ignores the signal; nothing was frozen then.
+            # PID 1 in a container ignores the signal, so nothing was frozen.
             _log.warning(
                 "the failover drill could not freeze this node: SIGSTOP did not suspend the daemon process"
             )

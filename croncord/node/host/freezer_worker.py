@@ -1,9 +1,9 @@
-"""Stops a process for some seconds: `freezer_worker.py PID SECONDS`. Standard library only.
+"""Suspends a process for a while: `freezer_worker.py PID SECONDS`. Standard library only.
 
-It becomes two processes before it stops anything: each continues the process when the time is over,
-so that one may be killed. TERM is ignored, because a service that is being stopped while it is frozen
-must be continued to hear of it. The process is known by its start time too: its id may be somebody
-else's by then. Exit status 0 if it was seen standing still.
+It forks before it sends SIGSTOP, and both processes send SIGCONT when the time is up, so one of
+them may be killed. SIGTERM is ignored, because a service that is stopped while frozen must be
+resumed to receive the signal. The target's start time guards against PID reuse. The exit status is
+0 if the target was seen stopped.
 """
 
 import os
@@ -13,12 +13,12 @@ import time
 from pathlib import Path
 
 DELAY_SECONDS = 0.5
-"""For the answer to reach who asked."""
+"""Time for the response to reach the client."""
 SEEN_SECONDS = 0.1
 
 
 def main(pid: int, seconds: float) -> int:
-    """Stop the process, wait, continue it."""
+    """Suspend the process, wait and resume it."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     begun = look(pid)[1]
     over = time.monotonic() + DELAY_SECONDS + seconds
@@ -37,13 +37,13 @@ def main(pid: int, seconds: float) -> int:
 
 
 def send(pid: int, begun: str, number: int) -> None:
-    """Send the signal if that process is still the one that was meant."""
+    """Send the signal unless the PID now belongs to another process."""
     if look(pid)[1] == begun != "":
         os.kill(pid, number)
 
 
 def look(pid: int) -> tuple[str, str]:
-    """Return a process's state letter and start time, as proc(5) tells them; empty when gone."""
+    """Return a process's state letter and start time from proc(5); empty if it is gone."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()
     except OSError:

@@ -1,4 +1,4 @@
-"""The IP addresses of this machine, and the processes that listen on its ports."""
+"""This host's IP addresses, and the processes that listen on its ports."""
 
 import ipaddress
 import socket
@@ -10,7 +10,7 @@ from croncord.net.addresses import is_wildcard
 
 
 def own_addresses() -> list[str]:
-    """Return the addresses at which other machines may reach this one; IPv6 only without IPv4."""
+    """Return the addresses at which other hosts may reach this one; IPv6 only without IPv4."""
     entries = [entry for found in psutil.net_if_addrs().values() for entry in found]
     for family in (socket.AF_INET, socket.AF_INET6):
         found = {ipaddress.ip_address(it.address) for it in entries if it.family == family}
@@ -20,7 +20,7 @@ def own_addresses() -> list[str]:
 
 
 def is_held_through(file: Path, host: str, port: int) -> bool:
-    """Whether all that listens there, or in the way of it, are processes that hold this file open."""
+    """Check that the port is in use, and only by processes that have `file` open."""
     in_the_way = [
         listener.pid
         for listener in psutil.net_connections("tcp")

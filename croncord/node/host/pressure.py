@@ -1,7 +1,7 @@
-"""When a machine is too short of something to take another run. Pure.
+"""Resource pressure detection (pure functions).
 
-A run that starts on such a machine fails for a reason that has nothing to do with it, and takes its
-neighbours along. So the node claims nothing and says why; the planner gives the run to another.
+A run that starts on a host under pressure may fail for unrelated reasons and harm other runs. The
+node therefore stops claiming runs and reports why, and the scheduler picks another node.
 """
 
 from typing import Final
@@ -11,12 +11,12 @@ import msgspec
 MEMORY_SHARE: Final = 0.03
 DISK_SHARE: Final = 0.02
 DISK_BYTES: Final = 1024**3
-"""A disk with that much room is not short, however large it is."""
+"""This much free space is always enough, regardless of disk size."""
 THREADS_SHARE: Final = 0.05
 
 
 class Room(msgspec.Struct, frozen=True, kw_only=True):
-    """What is left on a machine, and of how much."""
+    """Free and total resources of a host."""
 
     memory_bytes: int
     memory_total_bytes: int
@@ -27,7 +27,7 @@ class Room(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def pressure(room: Room) -> str:
-    """Return what the machine is short of, as half a sentence; empty when it is fine."""
+    """Return a phrase such as "low on memory (…)", or "" if the host is not under pressure."""
     short = []
     if room.memory_bytes < MEMORY_SHARE * room.memory_total_bytes:
         short.append(f"memory ({room.memory_bytes >> 20} MiB free)")

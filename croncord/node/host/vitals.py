@@ -1,4 +1,4 @@
-"""How this machine is doing. The only place that asks psutil."""
+"""Host metrics for the node's heartbeat, measured with psutil."""
 
 import logging
 from collections.abc import Callable
@@ -18,9 +18,10 @@ log = logging.getLogger(__name__)
 
 
 class VitalsProbe:
-    """Measures this machine; one measurement costs well under a millisecond.
+    """Measures this host. One measurement takes well under a millisecond.
 
-    `directory` is on the disk whose room is told. Uptime counts from the making of the probe.
+    Disk usage is reported for the file system of `directory`. Uptime counts from the probe's
+    creation.
     """
 
     def __init__(
@@ -38,11 +39,12 @@ class VitalsProbe:
         checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
         counts: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Take the machine's own clock, and where to ask for the rest.
+        """Create the probe with the host's clock and callbacks for the other values.
 
-        `progress` tells what running scripts said of theirs, by run id, and `script_seconds` for how
-        long they have run; `clock_offset_ms` how much the machine's clock is ahead of the leader's time;
-        `checks` what is wrong with the node, and `counts` whether it may vote if it is a voter.
+        - `progress`, `script_seconds`: reported progress and elapsed time of scripts, by run ID.
+        - `clock_offset_ms`: how far the host's clock is ahead of the leader's.
+        - `checks`: the node's health problems.
+        - `counts`: whether the node may vote, if it is a voter.
         """
         self._checks = checks
         self._counts = counts
@@ -55,17 +57,17 @@ class VitalsProbe:
         self._version = version
         self._daemon_user = find_account("").name
         self.withheld = ""
-        """Why the node takes no new runs though the machine is short of nothing, as half a sentence."""
+        """A phrase that says why the node takes no new runs, apart from resource pressure."""
         self.pressure = ""
-        """What the machine was short of when it was measured last."""
+        """Resource pressure at the last measurement, or `withheld` if that is set."""
         self._directory = directory
         self._clock = clock
         self._started = clock.monotonic()
         self._counts_threads = _can_count_threads()
-        psutil.cpu_percent(interval=None)  # each call measures since the one before
+        psutil.cpu_percent(interval=None)  # each call measures since the previous call
 
     def measure(self, running_runs: int, applied_index: int) -> Vitals:
-        """Return the vitals of now; cpu is the mean since the measurement before."""
+        """Return the current vitals. CPU usage is the mean since the previous measurement."""
         memory = psutil.virtual_memory()
         disk = psutil.disk_usage(str(self._directory))
         threads, threads_total = _threads() if self._counts_threads else (0, 0)
@@ -114,7 +116,7 @@ def _can_count_threads() -> bool:
 
 
 def _threads() -> tuple[int, int]:
-    """Return how many threads the machine has, and how many it can have."""
+    """Return the host's thread count and thread limit."""
     count = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
     limits = (Path("/proc/sys/kernel") / name for name in ("pid_max", "threads-max"))
     return count, min(int(limit.read_text()) for limit in limits)

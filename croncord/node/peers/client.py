@@ -1,4 +1,4 @@
-"""Calls to other nodes over HTTP: the port `Peers`. The other end is `croncord.web.peer_routes`."""
+"""HTTP client for node-to-node calls. The server side is `croncord.web.peer_routes`."""
 
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -32,13 +32,13 @@ from croncord.tls.node_certificate import NodeTls
 
 CONNECT_SECONDS: Final = 3.0
 ANSWER_SECONDS: Final = 5.0
-"""Without a byte for so long, a call has failed."""
+"""Read timeout: a call fails if no data arrives for this long."""
 VERIFY_SECONDS: Final = 600.0
 WORK_SECONDS: Final = 60.0
-"""Likewise for calls that make the other node read from its disk."""
+"""Read timeout for calls that make the other node read from disk."""
 IDLE_SECONDS: Final = 20.0
-"""Without a byte for so long, an output that is followed is asked for again: the network may have
-lost the connection without saying so, and a quiet script looks the same."""
+"""Idle time after which a followed log is requested again. A silently dropped connection looks the
+same as a script that prints nothing."""
 ANSWER_BYTES_MAX: Final = 1024 * 1024
 STREAM_BYTES: Final = 64 * 1024
 
@@ -64,7 +64,7 @@ _decode_offset = msgspec.msgpack.Decoder(int).decode
 
 
 class HttpPeers:
-    """Implements `croncord.protocol.ports.Peers`. Made on the event loop."""
+    """Implements `croncord.protocol.ports.Peers`. Must be created on the event loop."""
 
     def __init__(
         self,
@@ -74,9 +74,9 @@ class HttpPeers:
         tls: NodeTls | None = None,
         idle_seconds: float = IDLE_SECONDS,
     ) -> None:
-        """Take the cluster secret; without one there are no other nodes to call.
+        """Create the client. Without a cluster secret, it cannot call other nodes.
 
-        With `tls` that is required every node is called over TLS, whatever its address says.
+        If `tls` is required, every node is called over TLS regardless of its URL scheme.
         """
         self._signer = PeerSigner(secret) if secret else None
         self._clock = clock
@@ -87,22 +87,21 @@ class HttpPeers:
         )
 
     async def stop(self) -> None:
-        """Close all connections."""
         await self._session.close()
 
     async def send_vitals(self, leader_http: str, vitals: Vitals) -> tuple[NodeReport, ...]:
-        """Report to the leader; the answer is its table of everybody. Raises Unreachable."""
+        """Send vitals to the leader and return its reports of all nodes. Raises Unreachable."""
         body = msgspec.msgpack.encode(vitals)
         answer = await self._call("POST", leader_http, "vitals", body=body)
         return _decoded(_decode_sightings, answer, leader_http)
 
     async def status(self, node_http: str) -> PeerStatus:
-        """Ask a node who leads. Raises NotFound from an older release, Unreachable."""
+        """Return a node's status. Raises Unreachable, or NotFound for an older release."""
         answer = await self._call("GET", node_http, "status")
         return _decoded(_decode_peer_status, answer, node_http)
 
     async def is_ready(self, node_http: str) -> bool:
-        """Ask a node, as anybody may, whether it is a caught-up member of a led cluster.
+        """Check, without authentication, that a node is caught up and has a leader.
 
         Raises Unreachable.
         """
@@ -118,23 +117,23 @@ class HttpPeers:
             raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
 
     async def clock(self, node_http: str) -> ClockReading:
-        """Ask another node for the time. Raises NotFound from an older release, Unreachable."""
+        """Read a node's clock. Raises Unreachable, or NotFound for an older release."""
         return _decoded(_decode_reading, await self._call("GET", node_http, "clock"), node_http)
 
     async def hand_over(self, leader_http: str) -> None:
-        """Ask the leader to give leadership away. Raises Unreachable when it could not."""
+        """Ask the leader to transfer leadership. Raises Unreachable if the transfer fails."""
         await self._call("POST", leader_http, "hand-over", read_seconds=WORK_SECONDS)
 
     async def freeze(self, node_http: str, order: FreezeOrder) -> None:
-        """Have another node stand still. Raises Conflict, Unreachable."""
+        """Freeze another node. Raises Conflict, Unreachable."""
         await self._call("POST", node_http, "freeze", body=msgspec.msgpack.encode(order))
 
     async def log_status(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Ask what another node holds. Raises Unreachable."""
+        """Return the status of a node's copy of a log, or None. Raises Unreachable."""
         return await self._status(node_http, f"{_path(key)}/status", ANSWER_SECONDS)
 
     async def log_check(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Ask what another node holds, after it has read all of it. Raises Unreachable."""
+        """Like `log_status`, but the node first reads the whole log. Raises Unreachable."""
         return await self._status(node_http, f"{_path(key)}/check", WORK_SECONDS)
 
     async def _status(self, node_http: str, path: str, seconds: float) -> LogStatus | None:
@@ -145,13 +144,13 @@ class HttpPeers:
         return _decoded(_decode_status, answer, node_http)
 
     async def log_fence(self, node_http: str, key: LogKey) -> LogStatus:
-        """Have another node fence an output. Raises Conflict, Unreachable, StoreError."""
+        """Fence a log on another node. Raises Conflict, Unreachable, StoreError."""
         path = f"{_path(key)}/fence"
         answer = await self._call("POST", node_http, path, read_seconds=WORK_SECONDS)
         return _decoded(_decode_status, answer, node_http)
 
     async def log_prefix_sha256(self, node_http: str, key: LogKey, size: int) -> str:
-        """Ask for the digest of the first framed bytes. Raises NotFound, Unreachable."""
+        """Return the digest of the first `size` framed bytes. Raises NotFound, Unreachable."""
         answer = await self._call(
             "GET",
             node_http,
@@ -162,25 +161,28 @@ class HttpPeers:
         return _decoded(_decode_text, answer, node_http)
 
     async def logs_held(self, node_http: str, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Ask what another node holds of many outputs. Raises Unreachable."""
+        """Return the status of a node's copies of several logs. Raises Unreachable."""
         body = msgspec.msgpack.encode(keys)
         answer = await self._call("POST", node_http, "logs/held", body=body)
         return _decoded(_decode_statuses, answer, node_http)
 
     async def logs_deleted(self, node_http: str, keys: Sequence[LogKey]) -> list[bool]:
-        """Ask which logs another node deleted. Raises NotFound from an older release, Unreachable."""
+        """Return which logs a node deleted.
+
+        Raises Unreachable, or NotFound for an older release.
+        """
         body = msgspec.msgpack.encode(keys)
         answer = await self._call("POST", node_http, "logs/deleted", body=body)
         return _decoded(_decode_flags, answer, node_http)
 
     async def logs_whole(self, node_http: str, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Ask for many small outputs. Raises NotFound from an older release, Unreachable."""
+        """Fetch several small logs. Raises Unreachable, or NotFound for an older release."""
         body = msgspec.msgpack.encode(keys)
         answer = await self._call("POST", node_http, "logs/whole", body=body)
         return _decoded(_decode_outputs, answer, node_http)
 
     async def log_search(self, node_http: str, order: SearchOrder) -> SearchAnswer:
-        """Have another node search its copies. Raises Unreachable."""
+        """Search the logs stored on another node. Raises Unreachable."""
         answer = await self._call(
             "POST",
             node_http,
@@ -192,19 +194,19 @@ class HttpPeers:
         return _decoded(_decode_found, answer, node_http)
 
     async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Ask how many rows of each day another node has, and their checksum."""
+        """Return a node's count and checksum of run records for each day."""
         answer = await self._call("GET", node_http, "ledger/days", read_seconds=WORK_SECONDS)
         return _decoded(_decode_days, answer, node_http)
 
     async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
-        """Ask the same for the parts of a day, by ID prefix. Older releases answer NotFound."""
+        """Return a day's counts and checksums by ID prefix. Older releases raise NotFound."""
         answer = await self._call(
             "GET", node_http, "ledger/parts", query={"day": day}, read_seconds=WORK_SECONDS
         )
         return _decoded(_decode_days, answer, node_http)
 
     async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
-        """Ask for rows from the id `first` to below `last`, oldest first, as many as fit."""
+        """Return one page of run records with `first` <= ID < `last`, oldest first."""
         query = {"first": first, "last": last}
         answer = await self._call(
             "GET", node_http, "ledger/rows", query=query, bytes_max=ROWS_BYTES_MAX
@@ -212,14 +214,14 @@ class HttpPeers:
         return _decoded(_decode_rows, answer, node_http)
 
     async def audit_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Ask how many audit entries of each day another node has, and their checksum."""
+        """Return a node's count and checksum of audit entries for each day."""
         answer = await self._call("GET", node_http, "audit/days", read_seconds=WORK_SECONDS)
         return _decoded(_decode_days, answer, node_http)
 
     async def audit_entries(
         self, node_http: str, day: str, after: str
     ) -> tuple[list[AuditEntry], str]:
-        """Ask for audit entries of a day, oldest first, and the cursor to go on with."""
+        """Return one page of a day's audit entries, oldest first, and the next cursor."""
         answer = await self._call(
             "GET",
             node_http,
@@ -231,9 +233,7 @@ class HttpPeers:
 
     async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
         """Have another member verify its audit log. Raises NoLeader, Unreachable."""
-        await self._call(
-            "GET", node_http, "status"
-        )  # a member that hangs must not cost the long timeout
+        await self._call("GET", node_http, "status")  # fail fast if the member is unresponsive
         body = msgspec.msgpack.encode(anchors)
         answer = await self._call(
             "POST", node_http, "audit/verify", body=body, read_seconds=VERIFY_SECONDS
@@ -241,7 +241,7 @@ class HttpPeers:
         return _decoded(_decode_chain_report, answer, node_http)
 
     async def log_tail_offset(self, node_http: str, key: LogKey, lines: int) -> int:
-        """Ask from where that many last lines follow. Raises NotFound, Unreachable."""
+        """Return the offset at which the last `lines` lines start. Raises NotFound, Unreachable."""
         query = {"lines": str(lines)}
         answer = await self._call("GET", node_http, f"{_path(key)}/tail", query=query)
         return _decoded(_decode_offset, answer, node_http)
@@ -249,11 +249,11 @@ class HttpPeers:
     async def log_stream(
         self, node_http: str, key: LogKey, *, offset: int, follow: bool
     ) -> AsyncIterator[bytes]:
-        """Yield framed bytes of another node's copy from `offset` on.
+        """Yield the framed bytes of another node's copy of a log, starting at `offset`.
 
-        Ends when all of it was read; with `follow`, when the other node's copy is sealed. A stream
-        that is quiet is asked for anew, which its reader does not notice. Raises NotFound when the
-        node has nothing, Unreachable when it does not answer or the connection breaks.
+        Stops at the end of the copy or, with `follow`, when the copy is finalized. An idle followed
+        stream reconnects transparently. Raises NotFound if the node has no copy, and Unreachable if
+        it does not respond or the connection breaks.
         """
         read_seconds = self._idle_seconds if follow else ANSWER_SECONDS
         while True:
@@ -343,7 +343,7 @@ class HttpPeers:
         except aiohttp.SocketTimeoutError as error:
             raise _QuietError(f"{node_http} sent no data for {read_seconds:g} s") from error
         except (aiohttp.ClientError, OSError) as error:
-            # TimeoutError, for connecting, is an OSError.
+            # A connect timeout raises TimeoutError, which is an OSError.
             raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
 
     def _secured(self, url: URL) -> URL:
@@ -353,7 +353,7 @@ class HttpPeers:
 
 
 class RefusedCall(Unreachable):
-    """The node answers, and takes no calls of this one: another cluster secret, or a clock far off."""
+    """The node rejected authentication because of a different cluster secret or clock skew."""
 
     def __init__(self, node_http: str, reason: str) -> None:
         super().__init__(
@@ -363,7 +363,7 @@ class RefusedCall(Unreachable):
 
 
 class _QuietError(Unreachable):
-    """No byte came for a while."""
+    """No data arrived within the read timeout."""
 
 
 def _why(error: Exception) -> str:
@@ -395,7 +395,7 @@ class _Problem(msgspec.Struct):
 
 
 def _detail(body: str) -> str:
-    """Return what a problem answer says in words."""
+    """Return the `detail` field of a problem response, or the whole body."""
     try:
         return msgspec.json.decode(body, type=_Problem).detail or body
     except msgspec.MsgspecError:

@@ -1,6 +1,6 @@
-"""Asks other nodes for the time: the leader every few seconds, the other voters now and then.
+"""Polls other nodes' clocks: the leader's every few seconds, other voters' less often.
 
-While this machine's clock is in question all are asked every second.
+While this host's clock is suspect, all are polled every second.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ ANSWER_SECONDS: Final = 2.0
 
 
 class ClockWatch:
-    """Compares this node's clock with the others'. One of these per node."""
+    """Compares this node's clock with the others'. There is one per node."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class ClockWatch:
         book: NodeReports,
         ask: Callable[[str], Awaitable[ClockReading]],
     ) -> None:
-        """`ask` takes the address of a node. It raises NotFound for a release that tells no time."""
+        """`ask` reads the clock at a node's address. It raises NotFound for older releases."""
         self._name = name
         self._replica = replica
         self._clock = clock
@@ -40,13 +40,13 @@ class ClockWatch:
         self._asked_at: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Ask for ever; cancel to stop."""
+        """Poll until cancelled."""
         while True:
             await self.look()
             await self._clock.sleep(LOOK_SECONDS)
 
     async def look(self) -> None:
-        """Ask those whose turn it is, and compare."""
+        """Poll the nodes that are due, and compare the clocks."""
         status = self._replica.status()
         others = {*status.members, status.leader or self._name} - {self._name}
         now, in_question = self._clock.machine.boottime(), self._clock.is_overruled
@@ -69,21 +69,21 @@ class ClockWatch:
             async with asyncio.timeout(ANSWER_SECONDS):
                 reading = await self._ask(node.http)
         except (CronCordError, TimeoutError):
-            return  # what it said before goes on to count; it is asked again
+            return  # its previous reading still counts until the next poll
         answered_at = self._clock.machine.boottime()
         self._clock.note(name, reading, asked_at=asked_at, answered_at=answered_at)
 
     def leader_now(self) -> datetime:
-        """Return the time that counts on the leader."""
+        """Return the leader's effective time."""
         return self._clock.machine.now() - timedelta(milliseconds=self.ahead_of_leader_ms())
 
     def ahead_of_leader_ms(self) -> int:
-        """Return how much this machine's clock is ahead of the time that counts on the leader."""
+        """Return how far this host's clock is ahead of the leader's effective time."""
         leader = self._replica.status().leader
         if leader == self._name or leader is None:
             leaders = self._clock.now()
         elif (told := self._clock.time_of(leader)) is not None:
             leaders = told
-        else:  # an older release measures for us
+        else:  # a leader on an older release measures the offset for us
             return self._book.offsets_ms().get(self._name, 0)
         return round((self._clock.machine.now() - leaders).total_seconds() * 1000)

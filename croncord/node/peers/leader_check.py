@@ -1,6 +1,6 @@
-"""Asks the other nodes who leads, while this one hears no leader.
+"""Polls the other nodes for their leader while this node has none.
 
-Without it a node that is cut off cannot tell its own trouble from that of the whole cluster.
+This lets a node distinguish its own isolation from a cluster-wide outage.
 """
 
 import asyncio
@@ -18,17 +18,17 @@ ANSWER_SECONDS: Final = 2.0
 
 
 class Asker(Protocol):
-    """The calls that are needed: `HttpPeers`."""
+    """The subset of `HttpPeers` that `PeerCheck` uses."""
 
     async def status(self, node_http: str) -> PeerStatus:
-        """Ask a node who leads. Raises NotFound from an older release, RefusedCall."""
+        """Return a node's status. Raises RefusedCall, or NotFound for an older release."""
 
     async def is_ready(self, node_http: str) -> bool:
-        """Ask a node, as anybody may, whether it is a member of a led cluster."""
+        """Check, without authentication, that a node is a member of a cluster with a leader."""
 
 
 class PeerCheck:
-    """Keeps the latest answers; none while a leader is heard."""
+    """Holds the latest peer responses, which are cleared while a leader is known."""
 
     def __init__(
         self,
@@ -40,9 +40,10 @@ class PeerCheck:
         seeds: Sequence[str] = (),
         hint: Callable[[str, str], None] = lambda _name, _raft: None,
     ) -> None:
-        """`seeds` are web addresses that a person gave: they hold when all nodes have moved.
+        """Set up the check.
 
-        `hint` is told the Raft addresses of each node that answers and of its leader.
+        `seeds` are user-configured HTTP URLs, which still work after all nodes have changed
+        address. `hint` is called with the Raft address of each responding node and of its leader.
         """
         self._seeds = seeds
         self._hint = hint
@@ -53,17 +54,17 @@ class PeerCheck:
         self._answers: dict[str, PeerAnswer] = {}
 
     def answers(self) -> Mapping[str, PeerAnswer]:
-        """How the other nodes answered last, by name."""
+        """Return the latest response of each other node, by name."""
         return self._answers
 
     async def run(self) -> None:
-        """Ask as long as no leader is heard; cancel to stop."""
+        """Poll periodically until cancelled."""
         while True:
             await self._clock.sleep(PERIOD_SECONDS)
             await self.look()
 
     async def look(self) -> None:
-        """Ask all others once, unless a leader is heard."""
+        """Poll all other nodes once, unless there is a leader with a quorum."""
         if _is_led(self._replica.status()):
             self._answers = {}
             return
@@ -79,10 +80,10 @@ class PeerCheck:
         self._answers = {} if _is_led(self._replica.status()) else found
 
     def _meet(self, status: PeerStatus | None) -> str | None:
-        """Return which member of this cluster answered, if it told, and pass on where it is."""
+        """Return the responder's name if it belongs to this cluster, and report Raft addresses."""
         if status is None or status.name in ("", self._name):
             return None
-        # A node knows it only after it has heard a leader since its start.
+        # A node knows the cluster ID only after its first contact with a leader since startup.
         known = {self._replica.state.cluster_id, status.cluster_id} - {""}
         if len(known) > 1:
             return None

@@ -1,4 +1,4 @@
-"""Binds a member's name to one process, and reports the copies that this member has refused."""
+"""Binds a member's name to one process, and reports the duplicates that it has rejected."""
 
 import logging
 import os
@@ -17,11 +17,11 @@ log = logging.getLogger(__name__)
 
 PERIOD_SECONDS: Final = 0.5
 REPORTED_SECONDS: Final = 3600.0
-"""How long a refused copy is reported. It exits within seconds, usually before an admin looks."""
+"""How long a rejected duplicate is reported. It exits within seconds, before an admin looks."""
 
 
 class MemberIdentity:
-    """Takes the node's identity once per process, and never takes it back."""
+    """Claims the node's identity once per process, and never reclaims it."""
 
     def __init__(self, *, name: str, instance: str, replica: Replica, clock: Clock) -> None:
         """`instance` identifies this process; see `croncord.node.host.instance`."""
@@ -31,7 +31,7 @@ class MemberIdentity:
         self._clock = clock
 
     async def run(self, on_superseded: Callable[[DuplicateMember], None]) -> None:
-        """Take the identity, and watch it until another process takes it."""
+        """Claim the identity, then watch it until another process takes over."""
         await self._take()
         while True:
             me = self._own_record()
@@ -41,7 +41,7 @@ class MemberIdentity:
             await self._clock.sleep(PERIOD_SECONDS)
 
     async def _take(self) -> None:
-        # One request id for all attempts: a repeat must not undo a takeover by another process.
+        # Use one request ID for all attempts: a retry must not undo a takeover by another process.
         request_id = os.urandom(REQUEST_ID_BYTES)
         while True:
             try:
@@ -53,7 +53,7 @@ class MemberIdentity:
                 await self._clock.sleep(PERIOD_SECONDS)
 
     async def _try_to_take(self, request_id: bytes) -> bool:
-        """Return False if the cluster feature level is too low or this node is not registered yet."""
+        """Return False if the cluster feature level is too low or this node is not registered."""
         if self._replica.state.level < TakeIdentity.needs_level:
             return False
         await self._replica.barrier()
@@ -78,7 +78,7 @@ class MemberIdentity:
         return me
 
     def checks(self) -> Iterator[HealthCheck]:
-        """Yield a warning for each member of which this node has recently refused a copy."""
+        """Yield a warning for each member of which this node recently rejected a duplicate."""
         for name, copy in sorted(self._replica.status().refused_copies.items()):
             if copy.seconds <= REPORTED_SECONDS:
                 yield HealthCheck(

@@ -1,7 +1,7 @@
-"""Who was heard of, when, and how far off their clock is.
+"""Node heartbeats: each node's latest vitals, their age and its clock offset.
 
-The leader records each report; its answer carries the whole table, so every node shows the same
-vitals, at most a report old. Nothing here is replicated.
+The leader records each report and responds with the whole table, so every node shows the same
+vitals, at most one report old. Nothing here is replicated.
 """
 
 from collections import deque
@@ -16,11 +16,11 @@ from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
-"""A clock this far behind is believed only after `_SPAN_SECONDS`."""
+"""A clock this far behind is accepted only after `_SPAN_SECONDS`."""
 _SPAN_SECONDS: Final = 2.5
 _OLDEST: Final = timedelta(hours=1)
 _INDEXES: Final = 600
-"""Seconds for which it is remembered how far the cluster was."""
+"""Seconds of history kept for the cluster's highest applied index."""
 
 
 class NodeReports:
@@ -30,20 +30,20 @@ class NodeReports:
         self._clock = clock
         self._latest: dict[str, tuple[float, NodeReport]] = {}
         self._offsets_ms: dict[str, deque[tuple[float, int]]] = {}
-        """The last measurements of each node that reported here, and when (monotonic) they were made."""
+        """Recent (monotonic time, offset) samples for each node that reported here."""
         self._newest: deque[tuple[float, int]] = deque(maxlen=_INDEXES)
-        """How much any node had applied by then (monotonic), at most once a second."""
+        """(Monotonic time, highest applied index of any node), at most one per second."""
         self._registered_at: dict[str, float] = {}
-        """When (monotonic) each node last registered itself in the replicated state."""
+        """Monotonic time at which each node last registered in the replicated state."""
         self._scripts: dict[str, RunningScripts] = {}
         self._on_progress: Callable[[dict[str, float]], None] | None = None
 
     def on_progress(self, listener: Callable[[dict[str, float]], None]) -> None:
-        """Tell the listener of runs, by id, whose progress in percent has changed."""
+        """Call `listener` with the changed progress percentages by run ID."""
         self._on_progress = listener
 
     def record(self, vitals: Vitals) -> tuple[NodeReport, ...]:
-        """Take a report on the leader; returns the table for the answer."""
+        """Record a report on the leader; return the table for the response."""
         before = self._progress()
         for worker in vitals.workers:
             self._note(worker)
@@ -52,7 +52,7 @@ class NodeReports:
         return self.table()
 
     def record_registration(self, name: str) -> None:
-        """Count a node's registration as a sign of life: it can precede the node's first report."""
+        """Count a registration as a heartbeat, since it can precede the node's first report."""
         self._registered_at[name] = self._clock.monotonic()
 
     def _note(self, vitals: Vitals) -> None:
@@ -62,7 +62,7 @@ class NodeReports:
             offset_ms = self._estimated_offset_ms(vitals, heard_at)
         self._scripts.pop(vitals.name, None)
         if vitals.script_seconds:
-            # From its arrival if the node's clock is too far off to compute with.
+            # Use the arrival time if the node's clock is too far off.
             at = self._clock.now()
             age = at - vitals.at + timedelta(milliseconds=offset_ms)
             at -= age if abs(age) < _OLDEST else timedelta()
@@ -77,12 +77,12 @@ class NodeReports:
         self._latest[vitals.name] = (heard_at, report)
 
     def _estimated_offset_ms(self, vitals: Vitals, heard_at: float) -> int:
-        """Estimate how far off the clock of a node is that does not measure it, an older release.
+        """Estimate the clock offset of a node on an older release, which does not measure it.
 
-        A report that was long under way, because its node or this one was stopped meanwhile, makes
-        a clock look slow. So the largest of the last few estimates counts: it was the quickest.
-        When this node was stopped, all that waited for it come at once; so a clock is called slow
-        only when reports say so for some time.
+        A delayed report, for example because either node was suspended, makes a clock look slow.
+        The largest of the last few estimates is therefore used, as it had the least delay. After
+        this node was suspended, queued reports arrive all at once, so a clock counts as slow only
+        if reports show that for some time.
         """
         offset_ms = round((vitals.at - self._clock.now()).total_seconds() * 1000)
         samples = self._offsets_ms.setdefault(vitals.name, deque(maxlen=_SAMPLES))
@@ -93,7 +93,7 @@ class NodeReports:
         return largest_ms
 
     def _behind_seconds(self, index: int, now: float) -> float:
-        """Note how far a node is; return for how long another one has been further."""
+        """Record a node's applied index; return for how long another node has been ahead."""
         if not self._newest or now - self._newest[-1][0] > 1.0:
             self._newest.append((now, max(index, self._newest[-1][1] if self._newest else 0)))
         elif index > self._newest[-1][1]:
@@ -101,7 +101,7 @@ class NodeReports:
         return next((now - at for at, newest in self._newest if newest > index), 0.0)
 
     def adopt(self, table: Sequence[NodeReport]) -> None:
-        """Take over the leader's table on another node."""
+        """Replace the local table with the leader's."""
         now = self._clock.monotonic()
         self._offsets_ms.clear()
         self._newest.clear()
@@ -112,7 +112,7 @@ class NodeReports:
         self._tell_progress(before)
 
     def table(self) -> tuple[NodeReport, ...]:
-        """All reports with their ages as of now."""
+        """Return all reports with their current ages."""
         now = self._clock.monotonic()
         return tuple(
             msgspec.structs.replace(report, age_seconds=max(0.0, now - heard_at))
@@ -120,7 +120,7 @@ class NodeReports:
         )
 
     def forget_others(self, names: Collection[str]) -> None:
-        """Keep reports of these nodes only: others were removed."""
+        """Discard the reports of removed nodes, keeping only those in `names`."""
         for gone in self._latest.keys() - names:
             del self._latest[gone]
             self._offsets_ms.pop(gone, None)
@@ -140,9 +140,10 @@ class NodeReports:
             self._on_progress(changed)
 
     def silent_seconds(self, names: Sequence[str], *, since: float) -> dict[str, float]:
-        """How long each name has been silent, counted from `since` (monotonic) at the earliest.
+        """Return the seconds since each node's last heartbeat, or since `since` if later.
 
-        A new leader passes its election, so that nobody is down before they could report to it.
+        `since` is a monotonic time. A new leader passes the time of its election, so that no node
+        is marked as down before it could report.
         """
         now = self._clock.monotonic()
         heard = {name: heard_at for name, (heard_at, _) in self._latest.items()}
@@ -151,7 +152,7 @@ class NodeReports:
         return {name: max(0.0, now - max(since, heard.get(name, since))) for name in names}
 
     def quiet(self, names: Sequence[str], *, since: float, after: float) -> frozenset[str]:
-        """Return the names that have not reported here since then, or for `after` seconds."""
+        """Return the nodes that have not reported since `since`, or for `after` seconds."""
         at_least = max(since, self._clock.monotonic() - after)
         return frozenset(
             name for name in names if name not in self._latest or self._latest[name][0] < at_least
@@ -162,25 +163,25 @@ class NodeReports:
         return self._scripts
 
     def pressed(self) -> dict[str, str]:
-        """Nodes that take no new runs, and what they are short of."""
+        """Return the nodes under resource pressure, each with its shortage."""
         told = {name: seen.vitals.pressure for name, (_, seen) in self._latest.items()}
         return {name: pressure for name, pressure in told.items() if pressure}
 
     def holding_cpu(self) -> frozenset[str]:
-        """Nodes that can hold runs to `limits.cpu_percent`."""
+        """Return the nodes that can enforce `limits.cpu_percent`."""
         return frozenset(name for name, (_, seen) in self._latest.items() if seen.vitals.holds_cpu)
 
     def caught_up(self) -> frozenset[str]:
-        """Nodes that have reported that the leader may claim runs for them."""
+        """Return the nodes that have reported that the leader may claim runs for them."""
         return frozenset(
             name for name, (_, seen) in self._latest.items() if seen.vitals.is_caught_up
         )
 
     def members_of_workers(self) -> dict[str, str]:
-        """Return the members that workers are connected to."""
+        """Return the member that each worker is connected to."""
         seen = {name: report.vitals.member for name, (_, report) in self._latest.items()}
         return {name: member for name, member in seen.items() if member}
 
     def offsets_ms(self) -> dict[str, int]:
-        """Each machine's clock minus the leader's time, in milliseconds."""
+        """Return each host's clock minus the leader's time, in milliseconds."""
         return {name: seen.clock_offset_ms for name, (_, seen) in self._latest.items()}

@@ -1,6 +1,6 @@
-"""Tells the leader about once a second how this node is doing, and learns how the others are.
+"""Sends this node's heartbeat to the leader every second and receives all nodes' reports.
 
-A new leader is told at once: until it has heard of a node it gives it nothing to do.
+A new leader gets a report immediately, because it assigns no runs to a node until it has one.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ PERIOD_SECONDS = 1.0
 
 
 class Reporter:
-    """One loop per node; on the leader it only records its own vitals."""
+    """The heartbeat loop of a node. On the leader, it only records the leader's own vitals."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class Reporter:
         measure: Callable[[int, int], Vitals],
         is_caught_up: Callable[[], bool],
     ) -> None:
-        """`measure` takes the runs in hand and the applied index; `peers` is None when alone."""
+        """`measure` takes the active run count and applied index. `peers` is None if standalone."""
         self._name = name
         self._replica = replica
         self._clock = clock
@@ -47,13 +47,13 @@ class Reporter:
         self._is_caught_up = is_caught_up
         self._reached_leader = True
         self._told: str | None = None
-        """The leader that was reported to last."""
+        """The leader that the last report was addressed to."""
         self._new_leader = asyncio.Event()
         self._patience: asyncio.Timeout | None = None
-        """For the answer of the leader that is being reported to."""
+        """Timeout of the report in progress."""
 
     async def run(self) -> None:
-        """Report for ever; cancel to stop."""
+        """Send reports until cancelled."""
         unwatch = self._replica.on_status_change(self._on_status)
         try:
             while True:
@@ -68,10 +68,10 @@ class Reporter:
         if status.leader not in (None, self._told):
             self._new_leader.set()
             if self._patience is not None and not self._patience.expired():
-                self._patience.reschedule(0)  # the old one is not waited for
+                self._patience.reschedule(0)  # stop waiting for the previous leader
 
     async def _leader_changes_before(self, monotonic: float) -> bool:
-        """Wait until then, or until there is another leader: nodes keep their turns."""
+        """Wait for a leader change until the deadline, so that regular reports stay on schedule."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(max(0.0, monotonic - self._clock.monotonic())):
                 await self._new_leader.wait()
@@ -81,7 +81,7 @@ class Reporter:
     async def _report(self) -> None:
         self._new_leader.clear()
         status = self._replica.status()
-        # A node whose disk refuses hears nobody, and has all the more to tell.
+        # A node with a failing disk loses its leader, but must still report the failure.
         self._told = status.leader or (self._told if status.refusal else None)
         state = self._replica.state
         vitals = self._measure(state.load_of(self._name), status.applied_index)
@@ -96,7 +96,7 @@ class Reporter:
             async with asyncio.timeout(2 * PERIOD_SECONDS) as self._patience:
                 self._book.adopt(await self._peers.send_vitals(leader.http, vitals))
         except (CronCordError, TimeoutError) as error:
-            # The leader notices the silence by itself; the next report tries again.
+            # The leader detects missed heartbeats itself, and the next report is the retry.
             if self._reached_leader:
                 log.warning(
                     "could not send a status report to the leader %s: %s",

@@ -1,10 +1,10 @@
-"""Keeps what a script left in `$CRONCORD_FILES`, once it has ended.
+"""Stores a run's artifacts from `$CRONCORD_FILES` after its script has ended.
 
-The files are packed into the run's directory first and stored from there. So a daemon that is killed
-meanwhile goes on with the same bytes in its next life, whatever still writes to the files.
+The files are first packed into the run's directory and stored from there. A daemon that is killed
+in between thus resumes with the same bytes, even if something still writes to the files.
 
-The script's user chooses what lies there, and this program may be root: no link is followed, and of
-another user's run only that user's own files are taken.
+The script's user controls the directory and this process may be root. Symbolic links are therefore
+never followed, and for another user's run only that user's own files are stored.
 """
 
 import asyncio
@@ -37,12 +37,12 @@ from croncord.protocol.ports import LogKey, OutputBehind, ScriptOutputs
 from croncord.text.os_errors import os_error_text
 
 COUNT_MAX: Final = 1000
-"""So many files are kept of a run."""
+"""Maximum number of artifacts per run."""
 DEPTH_MAX: Final = 32
 NAME_BYTES_MAX: Final = 2000
-"""Its address fits the first line of a request then, with three characters for each byte."""
+"""Keeps an artifact's URL within the HTTP request line, even if every byte is percent-encoded."""
 NAMED_MAX: Final = 100
-"""So many of those that are not kept are in the list of files, and `TOLD_MAX` in the run's row."""
+"""Omitted files named in the artifact listing. The run record names `TOLD_MAX` of them."""
 TOLD_MAX: Final = 3
 
 _STORED_AT_ONCE = 4 * (HEADER_BYTES + PAYLOAD_BYTES_MAX)
@@ -53,18 +53,18 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 async def keep_files(
     logs: ScriptOutputs, key: LogKey, directory: Path, order: Mapping[str, Any]
 ) -> tuple[RunFiles, str]:
-    """Store what the script left; returns what is known of it, and a sentence for the run's row.
+    """Store a run's artifacts; return their summary and a message for the run record.
 
-    Repeating it gives the same. The result of a run does not wait for a store that refuses.
+    Idempotent. The run's result does not wait for a failing store.
     """
-    if not _left_something(order.get("files")):  # a daemon of an earlier release gave no directory
+    if not _left_something(order.get("files")):  # earlier releases provided no directory
         return NO_FILES, ""
     packed = None
     try:
         packed = rundir.read_json(str(directory), rundir.PACKED)
         if packed is None:
             meta = rundir.read_json(str(directory), rundir.META) or {}
-            if meta.get("boot") != boot_id():  # files that were written last may be cut short
+            if meta.get("boot") != boot_id():  # the files written last may be truncated
                 raise StoreError("the host rebooted before the artifacts were stored")
             packed = await asyncio.to_thread(_pack, directory, order)
         if not packed["count"] and not packed["left_out"]:
@@ -117,21 +117,21 @@ async def _hand_over(
 
 
 class _Entry(NamedTuple):
-    """Something in the directory of files."""
+    """An entry in the artifacts directory."""
 
     name: str
-    """As it is kept: below that directory."""
+    """The stored name: the path relative to the artifacts directory."""
     parent: int
-    """Descriptor of the directory it lies in."""
+    """Descriptor of its parent directory."""
     entry: str
     problem: str = ""
     is_empty_directory: bool = False
 
 
 def _entries(parent: int, before: str = "", depth: int = 1) -> Iterator[_Entry]:
-    """Yield everything but directories that have entries, in the order of names."""
+    """Yield all entries except non-empty directories, sorted by name."""
     for entry in sorted(os.listdir(parent)):
-        # What is no UTF-8 has to be written down all the same: `\xe4` for a byte of Latin-1.
+        # Escape bytes that are not UTF-8, such as a Latin-1 byte as `\xe4`.
         name = before + os.fsencode(entry).decode(errors="backslashreplace")
         try:
             mode = os.stat(entry, dir_fd=parent, follow_symlinks=False).st_mode
@@ -155,11 +155,11 @@ def _entries(parent: int, before: str = "", depth: int = 1) -> Iterator[_Entry]:
 
 
 class _LeftOut(Exception):
-    """This file is not kept; says why."""
+    """A file is omitted; the message says why."""
 
 
 class _Packer:
-    """Writes files one after another as frames, all full but the last."""
+    """Concatenates files into frames, all of which are full except the last."""
 
     def __init__(self, target: IO[bytes], bytes_max: int, uid: int | None) -> None:
         self._target = target
@@ -173,7 +173,7 @@ class _Packer:
         self.bytes = 0
 
     def add(self, found: _Entry) -> None:
-        """Take a file. Raises _LeftOut, and OSError when there is no room for it."""
+        """Add a file. Raises _LeftOut, or OSError if the disk is full."""
         if found.problem:
             raise _LeftOut(found.problem)
         name = found.name.encode()
@@ -214,7 +214,7 @@ class _Packer:
                 f"total artifact size would exceed {self._bytes_max} bytes (limits.files_bytes)"
             )
         digest, size = hashlib.sha256(), 0
-        # What is written to it from now on does not count.
+        # Ignore data appended from now on.
         while piece := os.read(source, min(_STORED_AT_ONCE, about.st_size - size)):
             digest.update(piece)
             size += len(piece)
@@ -222,16 +222,15 @@ class _Packer:
         return size, digest.hexdigest()
 
     def write(self, data: bytes) -> None:
-        """Add bytes."""
         self._target.write(self._frames.add(data))
 
     def end(self) -> None:
-        """Write what is left, and the end frame."""
+        """Write the remaining data and the end frame."""
         self._target.write(self._frames.end())
 
 
 def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
-    """Copy the files into the run's directory; returns what is known of them. Raises OSError."""
+    """Pack the artifacts into the run's directory and return their summary. Raises OSError."""
     with_content: list[LeftOutFile] = []
     without_content: list[LeftOutFile] = []
     count = 0
@@ -273,7 +272,7 @@ def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _told(left_out: list[LeftOutFile], count: int) -> str:
-    """Return what the run's row says of files that are not kept."""
+    """Return the run record's message about omitted artifacts."""
     if not count:
         return ""
     named = "; ".join(

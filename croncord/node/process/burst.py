@@ -1,7 +1,7 @@
-"""Runs that are due at once: all are started before output and result of any is seen to.
+"""Bursts: runs that are due together all start before any logs or results are handled.
 
-That work would take the processors from the starts that are still to come. Nothing is lost by waiting: a
-shim keeps both in its directory.
+That work would take CPU time from the remaining starts. Waiting loses nothing, because each shim
+stores both in its directory.
 """
 
 import asyncio
@@ -9,13 +9,13 @@ import time
 from typing import Final
 
 TOGETHER_SECONDS: Final = 0.05
-"""Scripts whose instants are closer than that are due at once."""
+"""Scripts due within this time of each other form one burst."""
 PATIENCE_SECONDS: Final = 4.0
-"""So long after their instant those that run wait for those that do not."""
+"""How long after their due time the started scripts wait for the others."""
 
 
 class Crowd:
-    """Scripts that are due at one instant, on this machine's monotonic clock."""
+    """The scripts that are due at one instant of this host's monotonic clock."""
 
     def __init__(self, instant: float) -> None:
         self._instant = instant
@@ -24,7 +24,7 @@ class Crowd:
         self._patience: asyncio.TimerHandle | None = None
 
     def joined_by(self, instant: float) -> "Crowd":
-        """Return the crowd that a further script belongs to: this one, or a new one."""
+        """Add a script and return its burst: this one or a new one."""
         is_open = not self._dispersed.is_set() and abs(instant - self._instant) < TOGETHER_SECONDS
         if not is_open:
             return Crowd(instant).joined_by(instant)
@@ -32,7 +32,7 @@ class Crowd:
         return self
 
     def note_start(self) -> None:
-        """Note that one of them was started, or never will be."""
+        """Record that one script has started or never will."""
         self._unstarted -= 1
         if not self._unstarted:
             self._dispersed.set()
@@ -43,6 +43,6 @@ class Crowd:
             self._patience = asyncio.get_running_loop().call_later(seconds, self._dispersed.set)
 
     async def all_started(self) -> None:
-        """Return when all were started, or were waited for long enough; at once before the instant."""
+        """Wait until all have started or the wait times out; return at once before the due time."""
         if time.monotonic() >= self._instant:
             await self._dispersed.wait()

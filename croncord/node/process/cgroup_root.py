@@ -1,16 +1,16 @@
-"""Where this node makes the control groups of its runs, if the machine lets it.
+"""Discovery of the cgroup under which this node may create its runs' cgroups.
 
-A node uses groups below its own and nowhere else, and only where that was handed to it:
+A node uses only the subtree that was delegated to it:
 
-- version 2: the parent of its own group when that is called `daemon` (a systemd service with
-  `Delegate=yes` and `DelegateSubgroup=daemon`), else its own group;
-- version 1, as root: its own group of each controller.
+- cgroup v2: the parent of its own cgroup if that is named `daemon` (a systemd service with
+  `Delegate=yes` and `DelegateSubgroup=daemon`), otherwise its own cgroup.
+- cgroup v1, as root: its own cgroup in each controller.
 
-Under systemd root could write everywhere; there the mark that systemd leaves on what it has
-delegated counts. Limits need controllers, and version 2 hands these on only from a group that has
-no process of its own. So a daemon that sits in the delegated group itself gets groups that find and
-end a run and bound nothing. It does not move itself away: systemd would fail to start the service
-again while scripts of its earlier life run, because it puts the new process where the old one was.
+Root can write anywhere, so under systemd the delegation mark decides. Limits need controllers, and
+v2 passes those down only from a cgroup without processes of its own. A daemon that runs directly in
+the delegated cgroup can therefore track and kill runs but not limit them. It does not move itself
+out: systemd would put the next daemon process in the original cgroup, and so fail to restart the
+service while earlier scripts are still running.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, OUTSIDE, PROCESSES, Cgroup
 
 SUBGROUP: Final = "daemon"
-"""Name of the group below the delegated one that the daemon is to be started in."""
+"""Name of the daemon's own cgroup below the delegated one."""
 
 _CONTROLLERS: Final = (MEMORY, PROCESSES, CPU)
 _FREEZER: Final = "freezer"
@@ -31,45 +31,45 @@ _MARKS: Final = ("trusted.delegate", "user.delegate")
 
 
 class Hierarchy(NamedTuple):
-    """A mounted tree of control groups, and where this process is in it."""
+    """A mounted cgroup hierarchy and this process's position in it."""
 
     controllers: frozenset[str]
-    """Empty for version 2, which keeps them in a file; `name=systemd` for systemd's own."""
+    """Empty for v2, which lists them in a file; `name=systemd` for systemd's own hierarchy."""
     inner: str
-    """The group of this process, as the kernel names it."""
+    """This process's cgroup path, as the kernel reports it."""
     own: Path
-    """The directory of that group."""
+    """The directory of that cgroup."""
 
 
 class CgroupRoot:
-    """The groups of one node's runs; `places` is a directory for each role, see `Cgroup`.
+    """The parent cgroup of a node's runs; `places` has a directory per role, see `Cgroup`.
 
-    The directory comes with the first run and goes with the last one, unless it hands controllers
-    on: so a daemon that is killed and not started again leaves nothing behind but empty groups.
+    It is created with the first run and removed with the last, unless it passes controllers down. A
+    daemon that is killed and never restarted thus leaves only empty cgroups behind.
     """
 
     def __init__(
         self, places: Mapping[str, Path], lacking: str = "", own: Path | None = None
     ) -> None:
-        """`own` is the daemon's group in the hierarchy that knows members."""
+        """`own` is the daemon's cgroup in the hierarchy that tracks membership."""
         self._places = dict(places)
         self._own = own
         self.lacking = lacking
-        """Why it cannot hold runs to all their limits; empty when it can."""
+        """Why some limits cannot be enforced; empty if all can."""
         self._remaining: set[str] = set()
 
     @property
     def is_used(self) -> bool:
-        """Whether runs get groups at all."""
+        """Whether runs get cgroups at all."""
         return bool(self._places)
 
     @property
     def holds_cpu(self) -> bool:
-        """Whether runs can be held to a share of the processor."""
+        """Whether CPU limits can be enforced."""
         return CPU in self._places
 
     def places(self, name: str, roles: Iterable[str]) -> dict[str, str] | None:
-        """Return the directories of a run's group, with those of these roles that there are."""
+        """Return the directories of a run's cgroup, for those of `roles` that are available."""
         if not self.is_used:
             return None
         wanted = {MEMBERS, *roles}
@@ -82,27 +82,24 @@ class CgroupRoot:
         return places | {OUTSIDE: str(self._own or shared.parent)}
 
     def let_go(self, name: str) -> None:
-        """Remove the group of a run that is over; one that somebody still lives in is kept for later.
-
-        Blocks.
-        """
+        """Remove a finished run's cgroup, or retry later if it is still populated. Blocks."""
         if self.is_used:
             self._remaining.add(name)
             self._remaining = {it for it in self._remaining if not self._group(it).remove()}
 
     def tidy(self, living: Iterable[str]) -> None:
-        """Remove what earlier lives left, except the groups of these runs. Blocks."""
+        """Remove the cgroups left by earlier daemon processes, except `living`. Blocks."""
         kept = set(living)
         for place in self._places.values():
-            with contextlib.suppress(OSError):  # another program tidies at the same time
+            with contextlib.suppress(OSError):  # another process is cleaning up concurrently
                 found = {entry.name for entry in place.iterdir() if entry.is_dir()}
                 for name in found - kept:
                     self.let_go(name)
 
     def close(self) -> bool:
-        """Remove the home itself; returns False when a run is in it: the next life finds it there.
+        """Remove the parent cgroup. Blocks.
 
-        Blocks.
+        Returns False if a run is still in it; the next daemon process finds the run there.
         """
         for place in dict.fromkeys(self._places.values()):
             with contextlib.suppress(OSError):
@@ -117,12 +114,12 @@ NO_GROUPS: Final = CgroupRoot({}, "cgroups are not in use")
 
 
 def label_of(runs: Path) -> str:
-    """Return a label for the home of the node that keeps its runs in that directory."""
+    """Return the parent cgroup's label for the node with this runs directory."""
     return hashlib.sha256(os.fsencode(runs.resolve())).hexdigest()[:12]
 
 
 def remove_home(runs: Path) -> None:
-    """Remove the groups of a node that is not to come back, once its runs have ended. Blocks."""
+    """Remove the cgroups of a decommissioned node, once its runs have ended. Blocks."""
     home = find_home(label_of(runs))
     home.tidy(())
     home.close()
@@ -131,9 +128,9 @@ def remove_home(runs: Path) -> None:
 def find_home(
     label: str, proc: Path = Path("/proc/self"), systemd: Path = Path("/run/systemd/system")
 ) -> CgroupRoot:
-    """Return where this process may make groups, with a directory of that label there.
+    """Return the parent cgroup, named after `label`, that this process may use. Blocks.
 
-    Blocks. A machine that allows none gets a home that is not used and says why.
+    If the host allows none, the result is unused and `lacking` gives the reason.
     """
     try:
         return _find_home(label, proc, systemd)
@@ -167,14 +164,14 @@ def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
 def _base(own: Path, *, is_systemd: bool) -> Path | None:
     candidates = (own.parent, own) if own.name == SUBGROUP else (own,)
     for path in candidates:
-        # Who is not root can write only where somebody let it.
+        # For other users than root, write access is proof of delegation.
         if _is_writable(path) and (os.geteuid() != 0 or not is_systemd or _is_marked(path)):
             return path
     return None
 
 
 def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
-    """Give the home its controllers; returns those it has, and why it lacks one."""
+    """Enable the controllers for `home`; return the enabled ones and why any is missing."""
     offered = (base / "cgroup.controllers").read_text().split()
     enabled: list[str] = []
     lacking = ""
@@ -186,7 +183,7 @@ def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
             _enable(controller, base)
             home.mkdir(exist_ok=True)
             _enable(controller, home)
-        except OSError:  # then this one is not bounded by the kernel, and the sentence says so
+        except OSError:  # the kernel cannot enforce this limit, and the message says why
             lacking = (
                 f"the daemon runs directly in the cgroup {base}, not in a subgroup; set DelegateSubgroup={SUBGROUP} in "
                 "the daemon's systemd unit (requires systemd 254 or later)"
@@ -206,18 +203,18 @@ def _handed_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hiera
     controlled = [one for one in found if one.controllers and _is_writable(one.own)]
     if not is_systemd:
         return controlled
-    # systemd leaves its mark in one hierarchy only, and delegates the same path in all.
+    # systemd marks only one hierarchy but delegates the same path in all.
     marked = {one.inner for one in found if _is_marked(one.own)}
     return [one for one in controlled if one.inner in marked]
 
 
 def _version_1(handed: list[Hierarchy], known: Mapping[str, Path], name: str) -> dict[str, Path]:
-    """Make a home for each controller that is not there yet, and for members if nobody has them."""
+    """Return v1 directories for the controllers, and for membership, that `known` lacks."""
     homes: dict[str, Path] = {}
     for role in (*_CONTROLLERS, *(() if MEMBERS in known else (_FREEZER,))):
         own = next((one.own for one in handed if role in one.controllers), None)
         if role not in known and own is not None:
-            homes[role] = own / name  # made with the first run that needs it
+            homes[role] = own / name  # created by the first run that needs it
     freezer = homes.pop(_FREEZER, None)
     if MEMBERS not in known and (freezer or homes):
         homes[MEMBERS] = freezer or next(iter(homes.values()))
@@ -237,15 +234,15 @@ def _is_marked(directory: Path) -> bool:
 
 
 def _lines(file: Path) -> list[str]:
-    """Return the lines of a file that holds paths, which may have any bytes."""
+    """Return the lines of a file of paths, which may contain any bytes."""
     return [line for line in os.fsdecode(file.read_bytes()).split("\n") if line]
 
 
 def _hierarchies(proc: Path) -> list[Hierarchy]:
-    """Read where control groups are mounted and where this process is in each."""
+    """Return the mounted cgroup hierarchies and this process's position in each."""
     try:
         mounts, lines = _lines(proc / "mountinfo"), _lines(proc / "cgroup")
-    except OSError:  # a machine without
+    except OSError:  # a host without cgroups
         return []
     owns = [line.split(":", 2)[1:] for line in lines]
     found = []
@@ -259,7 +256,7 @@ def _hierarchies(proc: Path) -> list[Hierarchy]:
                 *options.split(",")
             }:
                 continue
-            # Outside of what is mounted here, as in a container that sees only its own part.
+            # Skip cgroups outside the mounted subtree, as in a container that sees only its own.
             if ".." not in inner and Path(inner).is_relative_to(root):
                 own = Path(point) / Path(inner).relative_to(root)
                 found.append(Hierarchy(controllers, inner, own))

@@ -1,4 +1,4 @@
-"""Ends what runs on a machine when nobody is to take it up again: the end of a demo."""
+"""Kills the runs that no daemon will adopt again, as at the end of a demo."""
 
 import asyncio
 from pathlib import Path
@@ -11,9 +11,9 @@ _LOOK_SECONDS = 0.05
 
 
 async def end_runs(runs: Path, *, grace_seconds: int) -> int:
-    """End every script under this directory, with its whole tree; returns how many there were.
+    """Kill every script under this directory with its process tree; return how many.
 
-    Call it after the runner that used the directory has stopped. Returns when their shims are gone.
+    Call it after the directory's runner has stopped. Returns once the shims have exited.
     """
     handles = await asyncio.to_thread(_living, runs)
     await asyncio.gather(*(_end(handle, grace_seconds) for handle in handles))

@@ -1,4 +1,4 @@
-"""Keeps a zygote alive and has it fork shims."""
+"""Supervises a zygote process and has it fork shims."""
 
 import asyncio
 import contextlib
@@ -19,16 +19,16 @@ from croncord.node.shim.zygote import MESSAGE_BYTES
 log = logging.getLogger(__name__)
 
 Meta = dict[str, Any]
-"""What a shim says about itself, see `croncord.node.shim.rundir`."""
+"""A shim's metadata; see `croncord.node.shim.rundir`."""
 
 _TRIES: Final = 3
-"""How often in a row a zygote may die without having forked anything."""
+"""How many times in a row a zygote may die without forking anything."""
 _PAUSE_SECONDS: Final = 1.0
 _KEEPS_DYING: Final = "the process that starts scripts keeps crashing"
 
 
 class Declined(Exception):
-    """Nothing was started: that zygote has no shim that could do it."""
+    """Nothing was started, because this zygote's shim cannot handle the request."""
 
 
 @dataclass
@@ -44,10 +44,10 @@ class Forker:
     def __init__(
         self, command: Sequence[str], files: Sequence[int] = (), *, is_optional: bool = False
     ) -> None:
-        """`command` starts the zygote, once the number of its socket is its last argument.
+        """`command` starts the zygote; its socket descriptor is appended as the last argument.
 
-        It gets the open files of these numbers. An optional zygote that keeps dying is not started
-        again, and its requests are declined.
+        The zygote inherits the descriptors in `files`. An optional zygote that keeps crashing is
+        not restarted, and its requests are declined.
         """
         self._is_optional = is_optional
         self.has_given_up = False
@@ -60,12 +60,12 @@ class Forker:
         self._reader: asyncio.Task[None] | None = None
         self._sending = asyncio.Lock()
         self._asking = threading.Lock()
-        """Keeps the socket open, and the wishes as they are, for a thread in `ask`."""
+        """Protects the socket and the pending requests while a thread is in `ask`."""
         self._deaths = 0
 
     @property
     def pid(self) -> int:
-        """The zygote's pid; 0 when there is none."""
+        """The zygote's PID; 0 if there is none."""
         return self._process.pid if self._process else 0
 
     async def start(self) -> None:
@@ -74,16 +74,19 @@ class Forker:
         self._reader = asyncio.create_task(self._read())
 
     def ask(self, *fields: str) -> str:
-        """Ask for a shim, from any thread and without waiting; returns the number for `answer`.
+        """Request a shim without waiting, from any thread; return the ID to pass to `answer`.
 
-        What the fields are, says the zygote.
+        The zygote defines the fields.
         """
         assert self._reader is not None, "it was started"
         number = str(next(self._numbers))
         request = "".join(f"{field}\0" for field in (number, *fields))
         ready = self._reader.get_loop().create_future()
         wish = _Wish(request.encode(errors="surrogateescape"), ready)
-        with self._asking, contextlib.suppress(OSError):  # no room, or dead: `answer` sends it
+        with (
+            self._asking,
+            contextlib.suppress(OSError),
+        ):  # buffer full or zygote dead: `answer` sends it
             self._waiting[number] = wish
             if (zygote := self._socket) is not None:
                 zygote.send(wish.request)
@@ -91,10 +94,10 @@ class Forker:
         return number
 
     async def answer(self, number: str) -> Meta | None:
-        """Return the shim's `meta` when it has started its script, None when the shim is gone.
+        """Return the shim's `meta` once it has started its script; None if the shim is gone.
 
-        Raises StartRefused when there is no shim, and nothing was started; Declined when another zygote has
-        to do it.
+        Raises StartRefused if no shim could be created and nothing was started, or Declined if
+        another zygote must handle the request.
         """
         wish = self._waiting[number]
         try:
@@ -107,7 +110,7 @@ class Forker:
             del self._waiting[number]
 
     async def stop(self) -> None:
-        """End the zygote; shims and scripts go on."""
+        """Stop the zygote. Shims and scripts keep running."""
         if self._reader is not None:
             self._reader.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -143,7 +146,7 @@ class Forker:
         self._process = None
 
     async def _send(self, wish: _Wish) -> None:
-        # A zygote that died meanwhile is replaced by the reader, which sends it again.
+        # If the zygote has died, the reader replaces it and resends the request.
         async with self._sending:
             with contextlib.suppress(ConnectionError):
                 if self._socket is not None and self._socket is not wish.sent_to:
@@ -179,9 +182,10 @@ class Forker:
             wish.ready.set_result(message["meta"])
 
     async def _replace(self) -> None:
-        """Start another zygote; what was asked of the dead one is asked again.
+        """Restart the zygote and resend the unanswered requests.
 
-        A shim that was forked for it all the same has taken its directory, so nothing starts twice.
+        A shim that the dead zygote did fork has already claimed its directory, so nothing starts
+        twice.
         """
         await self._reap()
         self._deaths += 1
@@ -201,9 +205,9 @@ class Forker:
             await asyncio.sleep(_PAUSE_SECONDS)
         try:
             self._spawn()
-        except OSError as error:  # counts as a death: the reader finds no socket and comes back
+        except OSError as error:  # counts as a crash: the reader finds no socket and retries
             log.warning("cannot restart the process that starts scripts: %s", error)
             return
         for wish in self._unanswered():
-            if not wish.ready.done():  # called off while those before it were sent
+            if not wish.ready.done():  # it may have been cancelled while earlier ones were sent
                 await self._send(wish)

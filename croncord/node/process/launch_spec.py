@@ -1,16 +1,19 @@
-"""Writes the directory of an attempt: the script and the order for its shim.
+"""Writes an attempt's directory: the script and the launch spec ("order") for its shim.
 
-The order is JSON: `run_id`, `attempt`, `prepared_ms`, `argv`, `script` (its path), `script_sha256`,
-`environment` (all of it), `directory`, `directory_is_wanted` (false: the home directory, which may
-be missing), `user`, `uid`, `gid`, `groups` (null: no change), `timeout_seconds`,
-`kill_grace_seconds`, `log_bytes`, `on_limit`, `memory_bytes`, `processes`, `open_files` (null: no
-limit), `umask`, `nice`, `ionice`, `cpu_percent` (null: no limit), `not_before` (seconds on the
-machine's monotonic clock), `files` (the directory whose files are kept, null for none),
-`files_bytes` (so much of them), `has_secrets`, `group` (null: none; else the directories of its control group, see
-`croncord.node.shim.cgroup`).
+The launch spec is a JSON object with these fields:
+
+- `run_id`, `attempt`, `prepared_ms`, `argv`, `script` (its path), `script_sha256`, `has_secrets`
+- `environment`: the complete environment
+- `directory`, `directory_is_wanted` (false: the home directory, which may be missing)
+- `user`; `uid`, `gid`, `groups` (null: no change)
+- `timeout_seconds`, `kill_grace_seconds`, `log_bytes`, `on_limit`, `umask`, `nice`, `ionice`
+- `memory_bytes`, `processes`, `open_files`, `cpu_percent` (null: no limit)
+- `not_before`: seconds on the host's monotonic clock
+- `files` (the artifacts directory, or null), `files_bytes` (their size limit)
+- `group`: the directories of the run's `Cgroup`, or null
 """
 
-# Plain paths on the way to a start: pathlib takes longer for them than the kernel for the files.
+# No pathlib on the start path: it takes longer than the file operations themselves.
 # ruff: noqa: PTH101, PTH102, PTH104
 
 import contextlib
@@ -43,7 +46,7 @@ _NO_SHELLS = frozenset({"", "/usr/sbin/nologin", "/sbin/nologin", "/bin/false", 
 
 
 class Account(NamedTuple):
-    """A user of this machine."""
+    """A user account on this host."""
 
     name: str
     home: str
@@ -52,14 +55,14 @@ class Account(NamedTuple):
     gid: int
     groups: tuple[int, ...]
     is_other: bool
-    """Whether the script's process has to change its user."""
+    """Whether the script's process must switch users."""
 
 
 def find_account(user: str) -> Account:
-    """Return the account of that name, of this program's own user when it is empty.
+    """Look up an account; an empty name means this process's own user.
 
-    May ask a directory service: not for the event loop's thread. Raises StartRefused when there is
-    no such user, or when this program may not start anything as another user.
+    May query a directory service, so do not call it on the event loop. Raises StartRefused if the
+    user does not exist or this process may not switch users.
     """
     own_uid = os.geteuid()
     try:
@@ -67,7 +70,7 @@ def find_account(user: str) -> Account:
     except KeyError:
         if user:
             raise StartRefused(f"the user {user} does not exist on this node") from None
-        # A container may run under a number that has no name.
+        # A container may run under a UID that has no name.
         own = str(own_uid)
         return Account(own, _FALLBACK_HOME, _FALLBACK_SHELL, own_uid, os.getegid(), (), False)
     is_other = entry.pw_uid != own_uid
@@ -89,18 +92,18 @@ def find_account(user: str) -> Account:
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LANG = "C.UTF-8"
 UNBUFFERED: Final = "PYTHONUNBUFFERED"
-"""Python scripts that find it print at once. Without, they hold their output back until they end."""
+"""Makes Python scripts print immediately instead of buffering until they exit."""
 
 _DRAFT_PREFIX = ".new-"
 
 
 def directory_name(key: LogKey) -> str:
-    """Name of the directory of an attempt."""
+    """Return the name of an attempt's directory."""
     return f"{key.run_id}.{key.attempt}"
 
 
 def key_of(name: str) -> LogKey | None:
-    """Return the attempt a directory is of, None for any other name."""
+    """Parse an attempt's directory name; None for any other name."""
     run_id, _, attempt = name.rpartition(".")
     if not run_id or run_id.startswith(".") or not attempt.isdigit():
         return None
@@ -108,15 +111,16 @@ def key_of(name: str) -> LogKey | None:
 
 
 class _Homes(NamedTuple):
-    """Where a user who cannot come to the data directory finds things; empty for all others."""
+    """Temporary directories for a user who cannot access the data directory; otherwise empty."""
 
     script: str = ""
     files: str = ""
-    """Not beside the script: where its user may rename things, this program changes no owners."""
+    """Separate from the script's directory, since chown is unsafe where the user can rename
+    files."""
 
 
 class Draft(NamedTuple):
-    """The directory of an attempt and the order in it, as they will be once `write` has made them."""
+    """An attempt's directory and launch spec before `write` creates them."""
 
     directory: str
     order: dict[str, Any]
@@ -129,9 +133,9 @@ class Draft(NamedTuple):
 def draw_up(
     runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
 ) -> Draft:
-    """Settle everything the shim needs, so that it can be asked for before that is written.
+    """Build the launch spec, so that a shim can be requested before it is written.
 
-    Blocks. Raises StartRefused when this machine cannot run the script, OSError.
+    Blocks. Raises StartRefused if this host cannot run the script, or OSError.
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
@@ -185,7 +189,7 @@ def draw_up(
 
 
 def write(draft: Draft) -> None:
-    """Write it; the directory gets its name when it is complete. Blocks. Raises OSError."""
+    """Write the directory and rename it into place when complete. Blocks. Raises OSError."""
     try:
         _write_outside(draft)
         try:
@@ -193,7 +197,7 @@ def write(draft: Draft) -> None:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-            _write_directory(draft)  # a disk that hiccuped once costs no run
+            _write_directory(draft)  # retry once after a transient I/O error
     except OSError:
         for home in filter(None, draft.homes):
             _remove_tree(Path(home))
@@ -219,7 +223,7 @@ def _write_directory(draft: Draft) -> None:
     if request.masked:
         masked = {"values": request.masked, "variables": dict(request.private_environment)}
         _write(f"{here}/{rundir.MASKED}", json.dumps(masked).encode(), 0o600)
-    if draft.homes.script:  # the bytes that ran stay here too
+    if draft.homes.script:  # keep a copy of the executed script here too
         _write(f"{here}/{rundir.SCRIPT}", draft.script, 0o500)
     else:
         _let_pass(here, account)
@@ -229,9 +233,10 @@ def _write_directory(draft: Draft) -> None:
 
 
 def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
-    """Return the control group that the shim of this order may be born in; empty for none.
+    """Return the cgroup into which the shim may be forked; empty for none.
 
-    When a limit is broken the kernel ends a whole group: then the shim has to be outside.
+    The kernel kills the whole cgroup when a limit is exceeded, so with limits the shim must stay
+    outside.
     """
     places: dict[str, str] | None = order["group"]
     return places[MEMBERS] if places and not _roles(request) else ""
@@ -255,9 +260,9 @@ def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: i
 
 
 def new_files_directory(runs: Path, key: LogKey, name: str) -> Path:
-    """Return a new directory for files that an attempt is to find; a restart removes it.
+    """Create a staging directory for an attempt's input files. A restart removes it.
 
-    `name` is what it will be called in the attempt's own directory.
+    `name` is its final name in the attempt's directory.
     """
     place = runs / f"{_DRAFT_PREFIX}{name}-{directory_name(key)}"
     shutil.rmtree(place, ignore_errors=True)
@@ -266,7 +271,7 @@ def new_files_directory(runs: Path, key: LogKey, name: str) -> Path:
 
 
 def remove_directory(directory: Path) -> None:
-    """Remove all that was kept of an attempt. Blocks."""
+    """Remove all directories of an attempt. Blocks."""
     order = rundir.read_json(str(directory), rundir.ORDER) or {}
     places = (order.get("script"), order.get("files"))
     for path in {directory, *(Path(place).parent for place in places if place)}:
@@ -274,7 +279,7 @@ def remove_directory(directory: Path) -> None:
 
 
 def _remove_tree(path: Path) -> None:
-    """Remove a directory with what a script made in it: closed ones, and as deep as it likes."""
+    """Remove a tree, even if the script made it unreadable or arbitrarily deep."""
     with contextlib.suppress(RecursionError):
         shutil.rmtree(path, ignore_errors=True)
     if path.exists():
@@ -284,13 +289,13 @@ def _remove_tree(path: Path) -> None:
 
 
 def remove_drafts(runs: Path) -> None:
-    """Remove what an earlier life began to write and did not finish. Blocks."""
+    """Remove the incomplete directories left by an earlier daemon process. Blocks."""
     for draft in runs.glob(f"{_DRAFT_PREFIX}*"):
         shutil.rmtree(draft, ignore_errors=True)
 
 
 def _roles(request: LaunchRequest) -> list[str]:
-    """Return which limits a control group should hold."""
+    """Return the limits that the cgroup must enforce."""
     wanted = {
         MEMORY: request.memory_bytes,
         PROCESSES: request.processes,
@@ -346,7 +351,7 @@ def _place_script(here: str, account: Account, content: bytes) -> None:
 
 
 def _named_files(request: LaunchRequest) -> dict[str, str]:
-    """Return the variables that name files, with their paths below the place of them all."""
+    """Return the environment variables that name files, with their relative paths."""
     if request.files_bytes is None:
         return {}
     told = {"CRONCORD_FILES": rundir.FILES}
@@ -396,7 +401,7 @@ def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
         "LANG": LANG,
         UNBUFFERED: os.environ.get(UNBUFFERED, "1"),
         **request.environment,
-        # The marks by which every process of the run is found again: not for jobs to change.
+        # These identify the run's processes, so jobs must not override them.
         "CRONCORD_RUN_ID": request.key.run_id,
         "CRONCORD_ATTEMPT": str(request.key.attempt),
     }

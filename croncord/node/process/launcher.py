@@ -1,7 +1,7 @@
-"""Has a shim started for a run: the compiled one for most scripts, `croncord.node.shim.supervisor` for all others.
+"""Starts a shim for each run: the compiled shim for most scripts, otherwise the Python one.
 
-The compiled one starts what needs no preparation but another user, directory and umask. Where it was not
-built, or fails on this machine in any way, the node logs why and scripts get the other.
+The compiled shim handles scripts that need no setup beyond user, directory and umask. If it was not
+built or fails on this host, the node logs why and uses the Python shim.
 """
 
 import asyncio
@@ -30,12 +30,12 @@ from croncord.node.shim.spawn import is_plain
 log = logging.getLogger(__name__)
 
 PROGRAM: Final = Path(__file__).parents[1] / "compiled" / f"zygote-{platform.machine()}"
-"""Made by setup.py."""
+"""Built by setup.py."""
 REQUEST_BYTES: Final = 60_000
-"""A larger environment is read from the order."""
+"""A larger environment is read from the launch spec file."""
 
 Answer = Callable[[], Awaitable[Meta | None]]
-"""Waits until a shim has started its script, see `Forker.answer`."""
+"""Waits until a shim has started its script; see `Forker.answer`."""
 
 _ZYGOTE: Final = Path(shim.__file__).with_name("zygote.py")
 _USAGE_STATUS = 2
@@ -43,10 +43,10 @@ _GROUPS_MAX = 256
 
 
 class Launcher:
-    """Keeps the processes that fork shims."""
+    """Manages the zygote processes that fork shims."""
 
     def __init__(self, python: str = sys.executable, directory: Path | None = None) -> None:
-        """`directory` takes the nameless file with the shim's code; None: the temporary directory."""
+        """`directory` holds the anonymous file with the shim's code; None for the temp directory."""
         self._directory = directory
         self._logged: set[str] = set()
         self._forker = Forker([python, "-I", "-S", "-X", "utf8", str(_ZYGOTE)])
@@ -56,11 +56,11 @@ class Launcher:
 
     @property
     def pid(self) -> int:
-        """Pid of the process that most shims are forked from; 0 when there is none."""
+        """The PID of the zygote that forks most shims; 0 if there is none."""
         return (self._compiled.pid if self._compiled else 0) or self._forker.pid
 
     async def start(self) -> None:
-        """Start them, and log which shim is in use."""
+        """Start the zygotes and log which shim is in use."""
         await self._forker.start()
         if not PROGRAM.exists():
             log.info(
@@ -80,7 +80,7 @@ class Launcher:
             )
 
     async def _start_compiled(self) -> None:
-        # Not that of a virtual environment, which an upgrade may remove.
+        # Avoid a virtual environment's interpreter, which an upgrade may remove.
         python = getattr(sys, "_base_executable", sys.executable)
         await asyncio.to_thread(_check_programs, python)
         self._code = await asyncio.to_thread(_shim_code, self._directory)
@@ -90,7 +90,7 @@ class Launcher:
         self._compiled = compiled
 
     def _log_fallback(self, reason: str) -> None:
-        """Log each reason once: most of them hold for every run on this machine."""
+        """Log each reason once: most of them apply to every run on this host."""
         if reason not in self._logged:
             self._logged.add(reason)
             log.warning(
@@ -99,17 +99,18 @@ class Launcher:
             )
 
     def ask(self, directory: str, cgroup: str = "") -> Answer:
-        """Ask for a shim of Python, from the thread that wrote its directory."""
+        """Request a Python shim, from the thread that wrote its directory."""
         return partial(self._forker.answer, self._forker.ask(directory, cgroup))
 
     @contextlib.contextmanager
     def ask_ahead(
         self, directory: str, cgroup: str, plan: Sequence[str]
     ) -> Iterator[Answer | None]:
-        """Have a compiled shim forked while its directory is written; None when there can be none.
+        """Fork a compiled shim while its directory is being written; yield None if impossible.
 
-        It looks for the directory once this is left, or this program is gone: it waits for the lock on one
-        byte of the file with the code, its latch. Await the answer also when the writing failed.
+        The shim waits for its latch, a lock on one byte of the code file, so it reads the directory
+        only after this context exits or this process dies. Await the result even if the write
+        failed.
         """
         compiled, code, latch = self._compiled, self._code, next(self._latches)
         if not plan or compiled is None or code is None or compiled.has_given_up:
@@ -126,7 +127,7 @@ class Launcher:
             try:
                 return await compiled.answer(number)
             except Declined as error:
-                if not compiled.has_given_up:  # which was logged
+                if not compiled.has_given_up:  # giving up was already logged
                     where = " into a cgroup" if cgroup else ""
                     self._log_fallback(f"fork{where} failed ({error})")
             return await self.ask(directory, cgroup)()
@@ -139,7 +140,7 @@ class Launcher:
                 fcntl.lockf(code, fcntl.LOCK_UN, 1, latch)
 
     async def stop(self) -> None:
-        """End them; shims and scripts go on."""
+        """Stop the zygotes. Shims and scripts keep running."""
         await self._forker.stop()
         compiled, self._compiled = self._compiled, None
         if compiled is not None:
@@ -149,7 +150,7 @@ class Launcher:
 
 
 def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:
-    """Return an order as the compiled shim reads it; empty when that cannot do it."""
+    """Encode a launch spec for the compiled shim; empty if that shim cannot handle it."""
     if has_secrets or not is_plain(order | {"uid": None}):
         return ()
     head_bytes = order["log_bytes"]
@@ -170,7 +171,7 @@ def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:
 
 
 def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
-    """Whether it fits, and has nothing that the other shim has to explain."""
+    """Check that the plan fits and has no invalid values, which the Python shim must report."""
     text = "".join(plan)
     if "" in environment or "=" in "".join(environment) or "\0" in text:
         return False
@@ -182,7 +183,7 @@ def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:
 
 
 def _check_programs(python: str) -> None:
-    """Raise OSError unless the compiled shim runs here, and can become that Python."""
+    """Raise OSError unless the compiled shim runs here and can exec this Python."""
     status = subprocess.run([PROGRAM], check=False).returncode  # noqa: S603
     if status != _USAGE_STATUS:
         raise OSError(f"{PROGRAM} exited with code {status}")
@@ -191,11 +192,11 @@ def _check_programs(python: str) -> None:
 
 
 def _shim_code(directory: Path | None) -> IO[bytes]:
-    """Return a nameless file with the modules of a shim, which Python can run. Raises OSError."""
+    """Return an anonymous zip file of the shim's modules that Python can run. Raises OSError."""
     with contextlib.ExitStack() as on_failure:
         file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
         _write_archive(file)
-        # A shim opens it by this path, which some file systems refuse for a file without a name.
+        # A shim opens it by this path, which some file systems reject for an anonymous file.
         os.close(os.open(f"/proc/self/fd/{file.fileno()}", os.O_RDONLY))
         on_failure.pop_all()
     return file
@@ -214,7 +215,7 @@ def _write_archive(file: IO[bytes]) -> None:
                 "/__init__" if module.submodule_search_locations else ""
             )
             code = module.loader.get_code(name)  # type: ignore[union-attr]
-            # The format of a .pyc file; the zeros say that there is no source to compare with.
+            # The .pyc format; the zeros mean that there is no source to compare with.
             content = importlib.util.MAGIC_NUMBER + bytes(12) + marshal.dumps(code)
             archive.writestr(f"{path}.pyc", content)
     file.flush()

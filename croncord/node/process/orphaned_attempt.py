@@ -1,8 +1,8 @@
-"""What can still be known and done when the shim of a run is gone without a result.
+"""Cleanup and result for an attempt whose shim exited without writing a result.
 
-That happens when the machine was restarted (`lost`), or when somebody killed the shim
-(`runner_killed`). The run counts as lost then: nothing is invented. Processes that the script left behind are ended, because nobody would
-watch over them any more and a new attempt may start elsewhere.
+The causes are a host reboot (`lost`) or a killed shim (`runner_killed`). The run counts as lost in
+both cases. The script's remaining processes are terminated, because they are no longer supervised
+and a new attempt may start on another node.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from croncord.protocol.ports import LogKey
 
 
 def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:
-    """Return the result of an attempt of which nothing else is known."""
+    """Return a minimal result, without start time, exit status or resource usage."""
     return {
         "outcome": outcome,
         "started_ms": None,
@@ -40,9 +40,10 @@ def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:
 async def conclude(
     directory: Path, key: LogKey, meta: dict[str, Any] | None, killed_at: datetime | None
 ) -> dict[str, Any]:
-    """Return the result of an attempt whose shim is dead, after ending what is left of it.
+    """Terminate the remaining processes of an attempt whose shim died, and return its result.
 
-    `meta` is what that shim said about itself; `killed_at` is when this program killed the shim itself, because it did not answer.
+    `meta` is the content of the shim's `meta` file. `killed_at` is set if the daemon killed the
+    shim because it did not respond.
     """
     started_ms = (rundir.read_json(str(directory), rundir.MAIN) or {}).get("started_ms")
     ending = None
@@ -68,7 +69,7 @@ async def conclude(
 
 
 async def end_shim(directory: Path, shim: Process, key: LogKey, grace_seconds: int) -> None:
-    """End a shim that does not answer, and everything below it."""
+    """Kill an unresponsive shim and all its descendants."""
     group = _group(directory)
     await _end(_finder(directory, key, group, shim), grace_seconds, group)
     send(shim, signal.SIGKILL)

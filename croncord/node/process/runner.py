@@ -1,7 +1,7 @@
-"""Starts scripts and follows them: the port `Runner` over zygote, shims and run directories.
+"""Starts and supervises scripts: the `Runner` port, built on the zygote and shims.
 
-A directory `RUNS/<run id>.<attempt>` is everything that is known of an attempt; a daemon that comes
-back finds its attempts there. See `croncord.node.shim.rundir` for what lies in one.
+The directory `RUNS/<run id>.<attempt>` holds all state of an attempt, so a restarted daemon
+recovers its attempts from there. See `croncord.node.shim.rundir` for the layout.
 """
 
 import asyncio
@@ -33,19 +33,20 @@ from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOut
 log = logging.getLogger(__name__)
 
 PROGRESS_MAX: Final = 200
-"""Of so many runs progress is reported while they run: the table of it goes to every node."""
+"""Maximum number of runs that report live progress, because the table is sent to every node."""
 
 STOPPED_LOOK_SECONDS: Final = 1.0
-"""How often shims are looked after: a script may stop its own."""
+"""Interval of the check for stopped shims. A script can stop its own shim."""
 
 BEGINNING_SECONDS: Final = 0.003
-"""So long a script is left alone: the daemon was woken on its processor, and would take that from it."""
+"""Delay before supervision starts. The daemon wakes up on the script's CPU and would otherwise
+compete with it."""
 
 _WAKE_SECONDS = 0.2
 
 
 class _Attempt(NamedTuple):
-    """What the runner holds of one attempt until it is forgotten."""
+    """In-memory state of one attempt, kept until `forget` is called."""
 
     supervision: Supervision
     launched: asyncio.Event
@@ -53,9 +54,9 @@ class _Attempt(NamedTuple):
 
 
 class ProcessRunner:
-    """Runs scripts on this machine. `runs` is a directory of its own.
+    """Runs scripts on this host.
 
-    `groups` is where their control groups are made.
+    `runs` is a directory that only the runner uses. `groups` is the parent of the runs' cgroups.
     """
 
     def __init__(
@@ -78,22 +79,22 @@ class ProcessRunner:
         self._watch: asyncio.Task[None] | None = None
 
     def in_hand(self) -> list[LogKey]:
-        """Return the attempts that were not forgotten yet, those of an earlier life too."""
+        """Return all attempts that have a run directory, including those from before a restart."""
         names = [path.name for path in self._runs.iterdir()] if self._runs.is_dir() else []
         return [key for key in map(launch_spec.key_of, names) if key is not None]
 
     @property
     def running(self) -> int:
-        """How many attempts have not ended."""
+        """Number of unfinished attempts."""
         return sum(1 for attempt in self._attempts.values() if not attempt.end.done())
 
     @property
     def zygote_pid(self) -> int:
-        """Pid of the process that most shims are forked from; 0 when there is none."""
+        """PID of the process that most shims are forked from, or 0 if there is none."""
         return self._forker.pid
 
     def progress(self) -> dict[str, float]:
-        """Return what running scripts told as `::progress`, in percent by run id."""
+        """Return the `::progress` percentage of running scripts, by run ID."""
         told: dict[str, float] = {}
         for key, attempt in self._attempts.items():
             percent = attempt.supervision.progress
@@ -104,7 +105,7 @@ class ProcessRunner:
         return told
 
     def script_seconds(self) -> dict[str, float]:
-        """Return for how long each running script has run, by run id."""
+        """Return the elapsed time of each running script, by run ID."""
         return {
             key.run_id: seconds
             for key, attempt in self._attempts.items()
@@ -113,7 +114,7 @@ class ProcessRunner:
         }
 
     async def start(self) -> list[LogKey]:
-        """Start the zygote; adopt the attempts of an earlier life and return them."""
+        """Start the zygote, then adopt and return the attempts from before a restart."""
         keys = await asyncio.to_thread(self._survey)
         await self._forker.start()
         if not self._groups.is_used:
@@ -126,7 +127,7 @@ class ProcessRunner:
         return keys
 
     async def launch(self, request: LaunchRequest) -> None:
-        """Start a script; returns when it runs, or when `wait` will say why not."""
+        """Start a script. Returns once it is running or has failed to start (see `wait`)."""
         attempt = self._attempts.get(request.key)
         if attempt is None:
             supervision, launched = self._supervision(request.key), asyncio.Event()
@@ -144,9 +145,9 @@ class ProcessRunner:
             raise
 
     async def fetch_given(self, key: LogKey, run: Run) -> Path:
-        """Return a new directory for that attempt, with the files that its run was started with.
+        """Download the run's input files into a new directory and return its path.
 
-        Each lies in a directory of its parameter. Raises CronCordError, OSError.
+        Each parameter gets a subdirectory. Raises CronCordError, OSError.
         """
         place = launch_spec.new_files_directory(self._runs, key, rundir.GIVEN)
         if (given := run.given) is not None:
@@ -159,22 +160,23 @@ class ProcessRunner:
         return place
 
     async def wait(self, key: LogKey) -> ProcessEnd:
-        """Return how the attempt ended. Raises NotFound for one that is not known."""
+        """Wait for the attempt to finish. Raises NotFound for an unknown attempt."""
         return await asyncio.shield(self._known(key).end)
 
     def is_alive(self, key: LogKey) -> bool:
-        """Whether what watches over the script lives, so that it runs."""
+        """Check whether the attempt's shim is running."""
         attempt = self._attempts.get(key)
         return attempt is not None and attempt.supervision.shim.process() is not None
 
     async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
-        """TERM to the whole tree, KILL after the grace; returns when TERM was sent.
+        """Send SIGTERM to the process tree, and SIGKILL after the grace period.
 
-        Does nothing when the attempt has ended. Raises NotFound for one that is not known.
+        Returns once SIGTERM is sent. Does nothing if the attempt has finished. Raises NotFound for
+        an unknown attempt.
         """
         attempt = self._known(key)
         shim = attempt.supervision.shim
-        # One that waits for the instant of its script listens already.
+        # A shim that is waiting for its scheduled start time already accepts connections.
         while not attempt.launched.is_set() and (shim.wake() is None or await shim.link() is None):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_WAKE_SECONDS):
@@ -199,7 +201,7 @@ class ProcessRunner:
         return attempt is not None and not attempt.end.done()
 
     async def stop(self) -> None:
-        """Let go of everything; running scripts go on under their shims."""
+        """Stop supervising. Running scripts continue under their shims."""
         tasks: list[asyncio.Task[Any]] = [attempt.end for attempt in self._attempts.values()]
         if self._watch is not None:
             tasks.append(self._watch)
@@ -245,7 +247,7 @@ class ProcessRunner:
                 await asyncio.to_thread(
                     launch_spec.write_end, self._runs, request.key, result, now_ms
                 )
-            except OSError:  # no room even for that: it is told all the same
+            except OSError:  # report the result even if the disk is full
                 return process_end(request.key, result)
         await asyncio.sleep(BEGINNING_SECONDS)
         await crowd.all_started()
@@ -253,7 +255,7 @@ class ProcessRunner:
         return await supervision.see_through()
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        """Write its directory and ask for its shim, without a way through the loop in between."""
+        """Write the run directory and request a shim, without a round trip to the event loop."""
         draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
@@ -273,12 +275,12 @@ class ProcessRunner:
             await asyncio.sleep(STOPPED_LOOK_SECONDS)
             for attempt in tuple(self._attempts.values()):
                 if not attempt.end.done():
-                    # Out of descriptors, perhaps: it is looked after again in a second.
+                    # Possibly out of file descriptors. The next check retries.
                     with contextlib.suppress(OSError):
                         attempt.supervision.shim.keep_awake()
 
     def _survey(self) -> list[LogKey]:
-        """Find what earlier lives left, and drop what never started."""
+        """Return the attempts from before a restart, and remove those that never started."""
         self._runs.mkdir(mode=0o711, parents=True, exist_ok=True)
         launch_spec.remove_drafts(self._runs)
         keys = []
@@ -313,7 +315,7 @@ class ProcessRunner:
 
 
 async def _answer_after_failure(answer: Answer, error: OSError) -> Meta:
-    """Raise why a directory was not written, unless its shim found it whole all the same."""
+    """Raise the write error, unless the shim found a complete run directory anyway."""
     with contextlib.suppress(StartRefused):
         if (meta := await answer()) is not None:
             return meta

@@ -1,14 +1,13 @@
-r"""From the text of a script to the bytes that run and the program that runs them.
+r"""Script normalization and interpreter selection.
 
-What is repaired, because it would break and nobody can have meant it:
+Two problems are repaired, because they break the script and are never intended:
 
-- a byte order mark at the beginning is removed: with it neither the kernel nor a shell sees `#!`;
-- `\r\n` line ends become `\n` when the `#!` line has one (the kernel would look for a program
-  called `bash\r`), or when all lines of a shell script have one. A shell script with mixed line
-  ends is left alone: there somebody may have meant them.
+- A leading byte order mark is removed, since it hides `#!` from the kernel and the shell.
+- `\r\n` becomes `\n` if the `#!` line ends with it (the kernel would look for `bash\r`), or if all
+  lines of a shell script do. Other mixed line endings may be intentional and are kept.
 
-The interpreter is started with the path of the script, as the kernel would do for `#!`. So the file
-needs no permission to be executed, and a `noexec` file system does not matter.
+The interpreter is started with the script's path, as the kernel does for `#!`. The file therefore
+needs no execute permission and can be on a `noexec` file system.
 """
 
 import codecs
@@ -28,13 +27,13 @@ class PreparedScript(NamedTuple):
     content: bytes
     """The exact bytes that run."""
     sha256: str
-    """Their digest, as lower-case hexadecimal."""
+    """Digest of `content`, in lowercase hexadecimal."""
     command: tuple[str, ...]
     """The interpreter and its argument, if any; the script's path comes after them."""
 
 
 def prepare_script(script: bytes) -> PreparedScript:
-    """Repair what would break and find the interpreter."""
+    """Normalize the script and determine its interpreter."""
     content = script.removeprefix(codecs.BOM_UTF8)
     first_line = content.partition(b"\n")[0]
     named = _command(first_line)
@@ -46,7 +45,7 @@ def prepare_script(script: bytes) -> PreparedScript:
 
 
 def _command(first_line: bytes) -> tuple[str, ...]:
-    """Read a `#!` line as Linux does: a program, and all the rest as one argument."""
+    """Parse a `#!` line as Linux does: a program, then the rest as a single argument."""
     if not first_line.startswith(b"#!"):
         return ()
     line = first_line[2:].rstrip(b"\r").strip(_BLANKS)

@@ -1,4 +1,4 @@
-"""A shim as the daemon sees it: who it is, whether it lives, and how to have its script ended."""
+"""The daemon's handle on a shim: identity, liveness and kill requests."""
 
 import asyncio
 import contextlib
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 _EXIT_SECONDS = 0.2
 
 ANSWER_SECONDS: Final = 5.0
-"""How long a shim may take to say that it sent the first signal."""
+"""Timeout for a shim to confirm that it sent the first signal."""
 
 
 class ShimHandle:
@@ -33,16 +33,16 @@ class ShimHandle:
         self._link: ShimLink | None = None
         self._connecting = asyncio.Lock()
         self.meta: dict[str, Any] | None = None
-        """What it says about itself. Set it early: a script may remove the file that says so."""
+        """The shim's `meta` data. Set it early, because a script may delete the file."""
         self.forced_at: datetime | None = None
-        """When it was ended by force because it did not answer."""
+        """When the shim was killed for not responding."""
         self._script_started: float | None = None
-        """On the monotonic clock, once it is known."""
+        """Monotonic start time of the script, once known."""
 
     def script_seconds(self) -> float | None:
-        """Return for how long its script has run; None if it has ended.
+        """Return the script's elapsed time, or None if it has finished.
 
-        Called for every run once a second, so only the first call reads files.
+        This is called for every run once a second, so only the first call reads files.
         """
         if self._script_started is None:
             with contextlib.suppress(OSError):
@@ -64,7 +64,7 @@ class ShimHandle:
         return time.monotonic() - (time.time() - started_ms / 1000)
 
     def process(self) -> Process | None:
-        """Return the shim's process while it lives."""
+        """Return the shim's process, or None if it has exited."""
         if self.meta is None:
             self.meta = rundir.read_json(str(self._directory), rundir.META)
         meta = self.meta or {}
@@ -74,30 +74,30 @@ class ShimHandle:
         return shim
 
     def wake(self) -> Process | None:
-        """Return its process while it lives; a script of the same user may have stopped it."""
+        """Send SIGCONT and return the shim's process. A script of the same user can stop it."""
         shim = self.process()
         if shim is not None:
             send(shim, signal.SIGCONT)
         return shim
 
     def keep_awake(self) -> None:
-        """Continue it when it was stopped: a script of the same user may do that.
+        """Resume the shim if it is stopped, which a script of the same user can cause.
 
-        To be called now and then, also before it has said that its script runs.
+        Call this periodically, even before the shim reports that its script is running.
         """
         shim = self.process()
         if shim is not None and shim.is_stopped:
             send(shim, signal.SIGCONT)
 
     async def link(self) -> ShimLink | None:
-        """Return the connection to it, None when it does not listen."""
+        """Return the control connection, or None if the shim is not listening."""
         async with self._connecting:
             if self._link is None or self._link.is_lost:
                 self._link = await connect(self._directory)
             return self._link
 
     async def kill(self, grace_seconds: int) -> None:
-        """Have the tree ended; returns when the first signal was sent, or nothing is left."""
+        """Kill the process tree. Returns once the first signal is sent or nothing is left."""
         shim = self.wake()
         if shim is None:
             return
@@ -114,17 +114,16 @@ class ShimHandle:
             await orphaned_attempt.end_shim(self._directory, shim, self._key, grace_seconds)
 
     async def _ask_to_kill(self, grace_seconds: int) -> bool:
-        """Return whether the shim has begun or is gone; False when it listens no more."""
+        """Return whether the shim has started the kill or has exited."""
         link = await self.link()
         if link is not None:
             link.ask_to_kill(grace_seconds)
             await link.signalled.wait()
             return True
-        # It is about to exit, or its script removed the socket.
+        # The shim is about to exit, or its script removed the socket.
         await asyncio.sleep(_EXIT_SECONDS)
         return self.process() is None
 
     def close(self) -> None:
-        """Stop listening to it."""
         if self._link is not None:
             self._link.close()

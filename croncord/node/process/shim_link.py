@@ -1,4 +1,7 @@
-"""The daemon's side of a shim's control socket; what is said on it is in `croncord.node.shim.control_socket`."""
+"""Client for a shim's control socket.
+
+The protocol is described in `croncord.node.shim.control_socket`.
+"""
 
 import asyncio
 import os
@@ -13,54 +16,50 @@ class ShimLink(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.news = asyncio.Event()
-        """There may be more to read, or the connection is lost."""
+        """Set when the spool may have new data, or the connection is lost."""
         self.signalled = asyncio.Event()
-        """The first signal was sent, or the connection is lost."""
+        """Set when the first signal was sent, or the connection is lost."""
         self.is_lost = False
         self._transport: asyncio.BaseTransport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Remember how to talk."""
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        """Note what the shim says."""
         self.news.set()
         if b"t" in data:
             self.signalled.set()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  asyncio calls it so
-        """Note that the shim is done, or dead."""
         self.is_lost = True
         self.news.set()
         self.signalled.set()
 
     def ask_for_news(self) -> None:
-        """Have `news` set when more is written than there is now."""
+        """Request that `news` be set when the shim next writes to the spool."""
         self.news.clear()
         self._say(b"r\n")
 
     def ask_to_kill(self, grace_seconds: int) -> None:
-        """Have the tree ended; `signalled` is set when that has begun."""
+        """Request a kill of the process tree. `signalled` is set once it has started."""
         self._say(b"k %d\n" % grace_seconds)
 
     def close(self) -> None:
-        """Stop listening."""
         if self._transport is not None:
             self._transport.close()
 
     def _say(self, line: bytes) -> None:
         if isinstance(self._transport, asyncio.WriteTransport) and not self.is_lost:
             self._transport.write(line)
-        elif self.is_lost:  # nobody will set them any more
+        elif self.is_lost:  # the shim can no longer set the event
             self.news.set()
 
 
 async def connect(directory: Path) -> ShimLink | None:
-    """Connect to the shim of that directory; None when none listens there."""
+    """Connect to the shim of a run directory, or return None if it is not listening."""
     client = socket.socket(socket.AF_UNIX)
     try:
-        # The path of a socket may have 107 bytes; through /proc it is short wherever it is.
+        # A socket path is limited to 107 bytes. The path through /proc is always short.
         handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
         try:
             client.setblocking(False)

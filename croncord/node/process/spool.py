@@ -1,4 +1,4 @@
-"""Reads the frames that a shim writes, from the daemon's side."""
+"""Daemon-side reader for the log frames that a shim writes."""
 
 import os
 import sys
@@ -23,31 +23,28 @@ _STREAMS = frozenset({STDOUT, STDERR, SYSTEM, END})
 
 
 class Spool:
-    """The spool of one attempt.
+    """The spool file of one attempt.
 
-    It stays open: whoever removes the directory does not take the output with it. Offsets are those
-    of the output in the store, because the store holds the same frames.
+    The file stays open, so the log survives deletion of the run directory. Offsets match those in
+    the log store, which holds the same frames.
     """
 
     def __init__(self, directory: Path) -> None:
         self._descriptor = os.open(f"{directory}/{rundir.SPOOL}", os.O_CREAT | os.O_RDWR, 0o600)
         self.result: bytes | None = None
-        """Payload of the end frame, once that was read."""
+        """Payload of the end frame, once it has been read."""
         self.frames: list[Frame] = []
-        """What the last `read` returned, decoded."""
+        """The decoded frames of the last `read`."""
 
     def read(self, offset: int, end: int = sys.maxsize) -> bytes:
-        """Return the next whole frames, empty when there are none yet or what follows is damaged.
-
-        None of them lies beyond `end`.
-        """
-        # Room for all that may be read is made first, which takes longer than to ask for the size.
+        """Return the next complete frames before `end`, or b"" if there are no valid ones yet."""
+        # pread allocates the whole buffer first, which is slower than checking the file size.
         waiting = min(end, os.fstat(self._descriptor).st_size) - offset
         data = os.pread(self._descriptor, min(READ_BYTES, max(0, waiting)), offset)
         self.frames, _ = decode_frames(data)
         sound = 0
         for count, frame in enumerate(self.frames):
-            if frame.stream not in _STREAMS:  # zeros, after the machine lost power
+            if frame.stream not in _STREAMS:  # zeros after a power failure
                 del self.frames[count:]
                 break
             sound += frame.size
@@ -58,7 +55,7 @@ class Spool:
         return data[:sound]
 
     def ends_at(self, offset: int, result: bytes) -> bool:
-        """Whether the end frame with that payload lies just before the offset."""
+        """Check whether the end frame with that payload ends at `offset`."""
         begin = offset - HEADER_BYTES - len(result)
         if begin < 0:
             return False
@@ -66,14 +63,13 @@ class Spool:
         return len(frames) == 1 and frames[0].stream == END and frames[0].payload == result
 
     def complete(self, offset: int, result: bytes) -> None:
-        """Write the end frame that the shim could not write; what is torn there goes.
+        """Truncate the spool at `offset` and write the end frame that the shim could not write.
 
-        The store may hold more than the disk kept of the spool. Then a hole fills the difference,
-        which nobody reads: the store already has those bytes.
+        If the store holds more than the spool retained, the gap becomes a file hole. It is never
+        read, because the store already has those bytes.
         """
         os.ftruncate(self._descriptor, offset)
         os.pwrite(self._descriptor, encode_frame(END, result, 0), offset)
 
     def close(self) -> None:
-        """Let go of the file."""
         os.close(self._descriptor)

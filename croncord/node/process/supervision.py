@@ -1,7 +1,7 @@
-"""Follows one attempt from the daemon's side: hands its output over and learns how it ended.
+"""Daemon-side supervision of one attempt: stores its log and collects its result.
 
-The shim does all the work; this may stop at any time and be begun again by a later life of the
-daemon. Where a shim left no result, `croncord.node.process.orphaned_attempt` finds out what can be known.
+The shim does the actual work, so supervision can stop at any time and resume after a daemon
+restart. `croncord.node.process.orphaned_attempt` handles a shim that left no result.
 """
 
 import asyncio
@@ -33,21 +33,19 @@ from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutp
 LINES: Final = 10
 CHARACTERS: Final = 2000
 _BYTES = 4 * (CHARACTERS + 1)
-"""A character has at most four, and the first one may be cut."""
+"""A UTF-8 character has at most four bytes, and the first character may be cut."""
 
 
 class Excerpt:
-    """What a run's row shows of its output. Feed it every frame in order."""
+    """The log excerpt for a run record. Feed it every frame in order."""
 
     def __init__(self) -> None:
         self._kept = b""
 
     def feed(self, frames: Iterable[Frame]) -> None:
-        """Add what comes next."""
         self._kept = (self._kept + b"".join(map(shown, frames)))[-_BYTES:]
 
     def text(self) -> str:
-        """Return the last lines."""
         lines = self._kept.decode(errors="replace").splitlines()[-LINES:]
         return "\n".join(lines)[-CHARACTERS:]
 
@@ -55,7 +53,7 @@ class Excerpt:
 log = logging.getLogger(__name__)
 
 STORE_SECONDS: Final = 30.0
-"""How long the result of an ended run waits for a store that refuses its output."""
+"""How long a finished run's result is delayed while the store rejects its log."""
 
 _POLL_SECONDS = 0.05
 _RETRY_SECONDS = 1.0
@@ -69,7 +67,7 @@ T = TypeVar("T")
 
 
 class Supervision:
-    """Sees one attempt through to its end."""
+    """Supervises one attempt until it finishes."""
 
     def __init__(self, key: LogKey, directory: Path, logs: ScriptOutputs) -> None:
         self.key = key
@@ -81,23 +79,23 @@ class Supervision:
         self._log = LogInfo()
         self.shim = ShimHandle(key, directory)
         self.order: dict[str, Any] = {}
-        """Read from its directory, unless who wrote it says it."""
+        """The launch spec. Read from the run directory unless the runner has set it."""
 
     @property
     def progress(self) -> float | None:
-        """What its script told so far, in percent."""
+        """The last progress that the script reported, in percent."""
         return self._messages.messages.progress
 
     def open_spool(self) -> Spool:
-        """Open the spool unless it is open: before the script starts, which may remove it."""
+        """Open the spool if needed. Call this before the script starts, since it may delete it."""
         if self._spool is None:
             self._spool = Spool(self._directory)
         return self._spool
 
     async def see_through(self) -> ProcessEnd:
-        """Return how it ended, once its output is handed over and sealed.
+        """Store and finalize the log, then return the attempt's result.
 
-        Raises OSError. Whoever calls this also calls `close`, whatever happens.
+        Raises OSError. The caller must always call `close` afterwards.
         """
         spool = self.open_spool()
         self.order = self.order or rundir.read_json(str(self._directory), rundir.ORDER) or {}
@@ -107,13 +105,13 @@ class Supervision:
         except Forbidden as error:  # a worker's result was committed just before it was killed
             note = f"could not store the run's logs: {error.message}"
             log.info("the cluster no longer accepts logs for run %s", self.key.run_id)
-        except CronCordError as error:  # the result counts more than its output
+        except CronCordError as error:  # the result matters more than the log
             log.exception("could not store the logs of run %s", self.key.run_id)
             note = f"could not store the run's logs: {error.message}"
         text = spool.result or self._written_result() or await self._settle(spool, None)
         result: dict[str, Any] = json.loads(text)
         if self.shim.forced_at is not None and result["outcome"] == "exited":
-            # Its shim went on watching; it cannot know who ended the script.
+            # The shim kept running and cannot know that the daemon killed the script.
             signalled_ms = milliseconds(self.shim.forced_at)
             result |= {"outcome": "killed", "signalled_ms": signalled_ms}
         files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
@@ -131,7 +129,7 @@ class Supervision:
         self, spool: Spool, result: dict[str, Any], *, is_log_read: bool
     ) -> tuple[Messages, dict[str, str]]:
         """Return the messages and the unmasked outputs. The shim's record overrides the log."""
-        if not is_log_read:  # the store refused the log, so reading stopped early
+        if not is_log_read:  # the store rejected the log, so reading stopped early
             self._messages, self._excerpt = MessageReader(), Excerpt()
             await self._listen_again(spool, sys.maxsize)
         messages = self._messages.end()
@@ -140,20 +138,19 @@ class Supervision:
             return msgspec.structs.replace(messages, **recorded), record["unmasked"]
         if result.get("outputs_lost"):
             return msgspec.structs.replace(messages, outputs={}, rejected_outputs=INCOMPLETE), {}
-        if self.order.get("has_secrets", True):  # an earlier release does not say
+        if self.order.get("has_secrets", True):  # older releases omit the key
             return messages, {}
         literal = {name: value for name, value in messages.outputs.items() if MASKED in value}
         return messages, {name: unmasked_output({name: value}) for name, value in literal.items()}
 
     def close(self) -> None:
-        """Let go of everything."""
         if self._spool is not None:
             self._spool.close()
             self._spool = None
         self.shim.close()
 
     async def _follow(self, spool: Spool) -> None:
-        """Hand everything over and seal it. Raises what the store raises when it goes on refusing."""
+        """Store and finalize the whole log. Raises the store's error if it persists."""
         while True:
             try:
                 await self._hand_over(spool)
@@ -174,7 +171,7 @@ class Supervision:
 
     async def _copy(self, spool: Spool, at: int) -> None:
         while True:
-            # Looked up before the reading: what a dead shim wrote is all there by then.
+            # Check liveness before reading, so that a dead shim's spool is known to be complete.
             is_alive = self.shim.process() is not None
             link = await self.shim.link() if is_alive else None
             if link is not None:
@@ -193,7 +190,7 @@ class Supervision:
                 await asyncio.sleep(_POLL_SECONDS)
 
     async def _listen_again(self, spool: Spool, end: int) -> None:
-        """Collect the messages in what an earlier life handed over."""
+        """Parse messages and the excerpt from the first `end` bytes of the spool."""
         at = 0
         while at < end and (frames := spool.read(at, end)):
             self._listen(spool)
@@ -208,7 +205,7 @@ class Supervision:
                 self._messages.feed(frame.stream, frame.payload)
 
     async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a call that the store refuses: for ever while the script runs, then not for long."""
+        """Retry a store call while the shim is running, and for `STORE_SECONDS` after it exits."""
         give_up_at = None
         while True:
             try:
@@ -224,7 +221,7 @@ class Supervision:
                 await asyncio.sleep(_RETRY_SECONDS)
 
     async def _settle(self, spool: Spool, at: int | None) -> bytes:
-        """Give a run that has no result one; with `at` also its output an end."""
+        """Return the result, creating it if missing. With `at`, also write the end frame."""
         result = self._written_result()
         if result is None:
             shim = self.shim
@@ -232,7 +229,7 @@ class Supervision:
                 self._directory, self.key, shim.meta, shim.forced_at
             )
             result = json.dumps(found).encode()
-            with contextlib.suppress(FileNotFoundError):  # its directory is gone
+            with contextlib.suppress(FileNotFoundError):  # the run directory was deleted
                 rundir.write_json(str(self._directory), rundir.RESULT, found)
         if at is not None:
             spool.complete(at, result)
@@ -246,9 +243,9 @@ class Supervision:
 def process_end(
     key: LogKey, result: dict[str, Any], note: str = "", messages: Messages = _NO_MESSAGES
 ) -> ProcessEnd:
-    """Read a result as a shim writes it."""
+    """Convert a shim's result to a `ProcessEnd`."""
     started_ms, signalled_ms = result["started_ms"], result["signalled_ms"]
-    unseen = result.get("unseen", "")  # a shim of an earlier release does not say
+    unseen = result.get("unseen", "")  # shims of older releases omit the key
     notes = (_survivors_note(result), result["detail"], unseen, note)
     return ProcessEnd(
         key=key,
@@ -273,7 +270,7 @@ def _rejected_note(messages: Messages) -> str:
 
 
 def _survivors_note(result: dict[str, Any]) -> str:
-    """Name the survivors of a timeout or a limit. Those of a kill are in the run's `kill` field."""
+    """List the survivors of a timeout or limit. Those of a kill are in the run's `kill` field."""
     pids = result["survivors"]
     if not pids or result["outcome"] == "killed":
         return ""

@@ -1,8 +1,8 @@
-"""Finding syntax errors in a script without running it.
+"""Syntax check for scripts that does not execute them.
 
-The interpreter only reads: `bash -n`, `sh -n`, and Python's own parser in a process of its own. Perl
-and Ruby are not asked: their check runs parts of the script. Nothing here forbids anything; what
-cannot be checked is not remarked upon.
+It runs `bash -n`, `sh -n` or Python's parser in a subprocess. Perl and Ruby are not checked,
+because their syntax checks execute parts of the script. Findings are advisory, and a script that
+cannot be checked has none.
 """
 
 import asyncio
@@ -35,9 +35,9 @@ class SyntaxChecker:
         self._turn = asyncio.Semaphore(_AT_ONCE)
 
     async def check(self, script: str, language: str) -> Sequence[tuple[int, str]]:
-        """Return line numbers from 1 and messages; nothing when there is no way to check.
+        """Return (1-based line number, message) pairs, or nothing if the check is unavailable.
 
-        `language` is `bash`, `sh` or `python`. Takes at most about 2 seconds per turn.
+        `language` is `bash`, `sh` or `python`. The subprocess times out after `CHECK_SECONDS`.
         """
         command = _command(language)
         if command is None:
@@ -58,7 +58,7 @@ def _command(language: str) -> list[str] | None:
 
 
 async def _read(command: Sequence[str], script: bytes) -> bytes:
-    """Give the script on standard input; returns what was said on standard error."""
+    """Run the command with the script on stdin, and return its stderr."""
     process = await asyncio.create_subprocess_exec(
         *command,
         stdin=asyncio.subprocess.PIPE,

@@ -1,4 +1,4 @@
-"""Temporary directories that can be written now. Jobs fill `/tmp`, and containers make it read-only."""
+"""Finds a usable temporary directory, since `/tmp` may be full or read-only."""
 
 import os
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 ROOM_BYTES: Final = 2 * 1024 * 1024
-"""A directory with less free space counts as full. The largest script has half of this."""
+"""A directory with less free space counts as full. This is twice the maximum script size."""
 
 _VARIABLES: Final = ("TMPDIR", "TEMP", "TMP")
 _STANDARD: Final = ("/tmp", "/var/tmp")  # noqa: S108  used only through `tempfile`
@@ -14,7 +14,7 @@ SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108  likewise
 
 
 def usable_temp_dirs(*last_resorts: str) -> Iterator[Path]:
-    """Yield the system's temporary directories that are writable and not full, best first. Blocks."""
+    """Yield the writable temporary directories that are not full, best first. Blocking."""
     named = (os.environ.get(variable, "") for variable in _VARIABLES)
     for name in dict.fromkeys((*named, *_STANDARD, *last_resorts)):
         if name and _is_usable(name):

@@ -18,7 +18,7 @@ _NAMED_MAX = 3
 async def download(logs: ScriptOutputs, runs: Sequence[Run], directory: Path) -> UpstreamFiles:
     """Write the artifacts of the runs below an empty directory. Raises CronCordError, OSError."""
     stores = [StoredFiles(logs, LogKey(it.id, it.attempt), it.files, it.replicas) for it in runs]
-    # All lists first: if one is unavailable, nothing large has been downloaded in vain.
+    # Fetch all listings first, to fail before any large download.
     listings = [await store.listing() for store in stores]
     taken: dict[str, set[str]] = {}
     paths: dict[str, dict[str, str]] = {}
@@ -57,7 +57,7 @@ def _tagged(name: str, tag: str) -> str:
 
 
 def _omitted(run: Run, listing: Listing) -> str:
-    """Describe the files with content that the run left and that were not stored."""
+    """Describe the run's non-empty artifacts that were not stored."""
     if run.files.left_out and not listing.left_out:
         return "its artifacts could not be stored"
     lost = [f"{it.name[:100]}: {it.reason}" for it in listing.left_out if it.had_content]

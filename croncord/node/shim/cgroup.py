@@ -1,13 +1,12 @@
-"""The control group of one run: the kernel holds its whole tree together, bounds it, and ends it.
+"""The cgroup of one run, used to track, limit and kill its process tree.
 
-A group is a directory in each hierarchy that is used for it: one with version 2, where the
-directory has everything, one for each controller with version 1. Which ones, says
-`croncord.node.process.cgroup_root`; what it has is seen by the files that the kernel puts there.
+A group is one directory with cgroup v2, or one directory per controller with v1. `CgroupRoot`
+selects the hierarchies; features are detected from the files that the kernel creates.
 
 Imported by the shim: standard library only.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# No pathlib: every shim loads this module, and pathlib costs memory.
 # ruff: noqa: PTH103, PTH106, PTH110, PTH118, PTH120, PTH123
 
 import contextlib
@@ -27,38 +26,37 @@ CPU_PERIOD_MICROSECONDS: Final = 100_000
 
 _MAKE_TRIES = 5
 _REQUEST_BYTES = 8 * 4096
-"""As much is asked for at once at most before the kernel ends somebody for want of it."""
+"""The largest single allocation whose failure triggers the OOM killer."""
 
 
 class Cgroup:
-    """The group of one run; `places` is its directory for each of the roles above.
+    """The cgroup of one run; `places` maps each of the roles above to its directory.
 
-    `members` is always there: it knows who belongs to the run. A limit is held by the group when
-    its role has a place. `outside` is the group that the daemon is in.
+    `members` is always present and tracks the run's processes. The cgroup enforces a limit only if
+    its role has a directory. `outside` is the daemon's cgroup.
     """
 
     def __init__(self, places: Mapping[str, str], *, is_inside: bool = False) -> None:
-        """`is_inside` says that this process was born in it."""
+        """`is_inside` means that this process was created in the cgroup."""
         self._places = dict(places)
         self._outside = self._places.pop(OUTSIDE, "")
         self._directories = list(dict.fromkeys(self._places.values()))
         self.is_inside = is_inside
-        """Whether this process is in it."""
         self._own_seconds = 0.0
-        """Less the processor time that this process had used when it came in."""
+        """CPU time this process used in the cgroup; while inside, minus its total on entry."""
 
     @property
     def holds_memory(self) -> bool:
-        """Whether the kernel holds the run to its memory."""
+        """Whether the kernel enforces the run's memory limit."""
         return MEMORY in self._places
 
     @property
     def holds_processes(self) -> bool:
-        """Whether the kernel holds the run to its number of processes."""
+        """Whether the kernel enforces the run's process limit."""
         return PROCESSES in self._places
 
     def make(self, order: Mapping[str, Any]) -> None:
-        """Make it with the limits of an order, see `croncord.node.process.launch_spec`. Raises OSError."""
+        """Create the cgroup with the limits of a launch spec. Raises OSError."""
         for directory in self._directories:
             make_group(directory)
         if order["memory_bytes"] is not None and self.holds_memory:
@@ -69,7 +67,7 @@ class Cgroup:
             self._hold_cpu(self._places[CPU], order["cpu_percent"])
 
     def join(self) -> None:
-        """Bring this process in, and with it all that it will start. Raises OSError."""
+        """Move this process, and thus its future children, into the cgroup. Raises OSError."""
         if self.is_inside:
             return
         for directory in self._directories:
@@ -78,26 +76,26 @@ class Cgroup:
         self.is_inside = True
 
     def leave(self) -> None:
-        """Go out, and leave those there that were started inside."""
+        """Move this process out of the cgroup. Its children stay inside."""
         if not self.is_inside:
             return
-        # Who cannot leave stays, and then does not kill the group it is in.
+        # If this fails, the process stays inside and `kill` does nothing.
         with contextlib.suppress(OSError):
             _write(self._outside, "cgroup.procs", 0)
             self._own_seconds += time.process_time()
             self.is_inside = False
 
     def pids(self) -> list[int]:
-        """Return who belongs to it, also in groups that a script made below it."""
+        """Return the cgroup's processes, including those in subgroups that a script created."""
         found: list[int] = []
         for directory, _, _ in os.walk(self._places[MEMBERS]):
             found += [int(pid) for pid in _read(directory, "cgroup.procs").split()]
         return found
 
     def kill(self) -> None:
-        """Send KILL to all of it at once but this process; none can start another meanwhile.
+        """Atomically send SIGKILL to every process in the cgroup except this one.
 
-        Does nothing where the kernel cannot: then each has to be found.
+        Does nothing if the kernel does not support that; the caller must then find each process.
         """
         self.leave()
         if self.is_inside:
@@ -105,21 +103,21 @@ class Cgroup:
         members = self._places[MEMBERS]
         with contextlib.suppress(
             OSError
-        ):  # it is gone, or not ours any more: then each is looked for
+        ):  # gone or no longer ours; the caller searches for each process
             if os.path.exists(os.path.join(members, "cgroup.kill")):
                 _write(members, "cgroup.kill", 1)
             elif os.path.exists(os.path.join(members, "freezer.state")):
                 self._freeze_and_kill(members)
 
     def broken(self, *, memory: bool, processes: bool) -> str:
-        """Return which limit the kernel had to hold: `limit_memory`, `limit_processes` or nothing.
+        """Return the limit that was hit: `limit_memory`, `limit_processes` or "".
 
-        The arguments say which of them the run has.
+        The arguments say which of these limits the run has.
         """
         if memory and self.holds_memory:
             place = self._places[MEMORY]
             told = _counts(place, "memory.events", "memory.oom_control")
-            # Where the machine or a group above ran out of memory, this one did not reach its limit.
+            # An OOM kill caused by the host or a parent cgroup is not this run's limit.
             if told.get("oom_kill") and (told["oom"] if "oom" in told else _was_full(place)):
                 return "limit_memory"
         if (
@@ -131,9 +129,9 @@ class Cgroup:
         return ""
 
     def cpu_seconds(self) -> float | None:
-        """Return the processor time of all that ever belonged to it but this process.
+        """Return the CPU time of all past and present members except this process.
 
-        None when it is not counted.
+        Returns None if the kernel does not account for it.
         """
         used = _counts(self._places[MEMBERS], "cpu.stat").get("usage_usec")
         if used is None:
@@ -142,7 +140,7 @@ class Cgroup:
         return used / 1_000_000 - own_seconds
 
     def remove(self) -> bool:
-        """Remove it; returns False while somebody else is in it."""
+        """Remove the cgroup; return False if another process is still in it."""
         self.leave()
         for directory in self._directories:
             for below, _, _ in os.walk(directory, topdown=False):
@@ -150,7 +148,7 @@ class Cgroup:
                     os.rmdir(below)
                 except FileNotFoundError:
                     continue
-                except OSError:  # somebody lives there: whoever tidies up comes again
+                except OSError:  # still populated; a later cleanup retries
                     return False
             _leave_nothing(os.path.dirname(directory))
         return True
@@ -158,13 +156,13 @@ class Cgroup:
     def _hold_memory(self, place: str, limit: int) -> None:
         if os.path.exists(os.path.join(place, "memory.max")):
             _write(place, "memory.max", limit)
-            # Not half of it: a script whose child is gone goes on with wrong results.
+            # Kill the whole cgroup on OOM: a script that lost a child would produce wrong results.
             _write(place, "memory.oom.group", 1)
             swap, none = "memory.swap.max", 0
         else:
             _write(place, "memory.limit_in_bytes", limit)
             swap, none = "memory.memsw.limit_in_bytes", limit
-        with contextlib.suppress(OSError):  # a kernel that does not count swap
+        with contextlib.suppress(OSError):  # the kernel has no swap accounting
             _write(place, swap, none)
 
     def _hold_cpu(self, place: str, percent: int) -> None:
@@ -186,14 +184,14 @@ class Cgroup:
 
 
 def group_of(order: Mapping[str, Any], *, is_inside: bool = False) -> Cgroup | None:
-    """Return the group that an order names; None on a machine where none may be used."""
+    """Return the cgroup of a launch spec; None if the host allows no cgroups."""
     places = order.get("group")
     return Cgroup(places, is_inside=is_inside) if places else None
 
 
 def make_group(directory: str) -> None:
-    """Make the directory of a group, unless it is there. Raises OSError."""
-    # The last run of a node to end takes away what it is made in, perhaps at this moment.
+    """Create a cgroup's directory unless it exists. Raises OSError."""
+    # The node's last run to end removes the parent directory, possibly right now.
     for _ in range(_MAKE_TRIES - 1):
         with contextlib.suppress(FileNotFoundError):
             return os.makedirs(directory, mode=0o755, exist_ok=True)
@@ -207,7 +205,7 @@ def _leave_nothing(home: str) -> None:
 
 
 def _was_full(place: str) -> bool:
-    """Whether a group of version 1 once had all the memory it may; its `failcnt` stays 0 on Linux 6.18."""
+    """Check whether a v1 cgroup ever reached its memory limit; `failcnt` stays 0 on Linux 6.18."""
     most, limit = (
         int(_read(place, f"memory.{name}_in_bytes") or 0) for name in ("max_usage", "limit")
     )
@@ -215,7 +213,7 @@ def _was_full(place: str) -> bool:
 
 
 def _write(directory: str, name: str, value: int | str) -> None:
-    # Without O_CREAT: where the file is missing, this is not what it was taken for.
+    # No O_CREAT: a missing file means that this is not the expected cgroup.
     descriptor = os.open(os.path.join(directory, name), os.O_WRONLY)
     try:
         os.write(descriptor, str(value).encode())
@@ -227,12 +225,12 @@ def _read(directory: str, name: str) -> str:
     try:
         with open(os.path.join(directory, name), encoding="ascii") as file:
             return file.read()
-    except OSError:  # gone, or a kernel without it
+    except OSError:  # gone, or unsupported by this kernel
         return ""
 
 
 def _counts(directory: str, *names: str) -> dict[str, int]:
-    """Read the first of these files that is there: lines of a name and a number."""
+    """Parse the first of these files that exists, as lines of a name and a number."""
     text = next((text for name in names if (text := _read(directory, name))), "")
     pairs = (line.split() for line in text.splitlines())
     return {pair[0]: int(pair[1]) for pair in pairs if len(pair) == 2 and pair[1].isdigit()}

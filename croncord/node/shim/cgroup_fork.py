@@ -1,8 +1,7 @@
-"""Forks a process that is in a control group from its first moment.
+"""Forks a process directly into a cgroup.
 
-To bring a living process into a group the kernel waits until each processor has passed a quiet
-point, 8 to 40 ms during which a script that was asked for cannot start. One that is born there waits
-for nothing: `clone3` with CLONE_INTO_CGROUP, since Linux 5.7, for groups of version 2.
+Moving a running process into a cgroup waits for an RCU grace period, which delays a script's start
+by 8 to 40 ms. `clone3` with CLONE_INTO_CGROUP (Linux 5.7, cgroup v2) avoids that wait.
 
 Imported by the zygote: standard library only.
 """
@@ -12,13 +11,13 @@ import os
 import signal
 from typing import Final
 
-_SYS_CLONE3: Final = 435  # the same on every kind of processor that Python is built for
+_SYS_CLONE3: Final = 435  # the same on all architectures that Python supports
 _CLONE_CHILD_CLEARTID: Final = 0x00200000
 _CLONE_CHILD_SETTID: Final = 0x01000000
 _CLONE_INTO_CGROUP: Final = 0x200000000
 _PR_GET_TID_ADDRESS: Final = 40
 
-# Keeps the interpreter's lock over each call, as `os.fork` does.
+# Holds the GIL during each call, as `os.fork` does.
 _python = ctypes.pythonapi
 _syscall = ctypes.PyDLL(None, use_errno=True).syscall
 _prctl = ctypes.CDLL(None, use_errno=True).prctl
@@ -37,14 +36,14 @@ class _CloneArgs(ctypes.Structure):
 
 
 def fork_into(group: str) -> int:
-    """Fork as `os.fork` does, with the child in the group of that directory.
+    """Fork like `os.fork`, with the child in the cgroup directory `group`.
 
-    For processes with a single thread. Raises OSError where the kernel, or a filter before it, does
-    not offer this; then nothing was forked.
+    Only for single-threaded processes. Raises OSError, without forking, if the kernel or a system
+    call filter does not allow it.
     """
     place = os.open(group, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        # What the C library's own fork asks for: it knows each thread by the number written there.
+        # Like libc's own fork, have the kernel write the child's thread ID where libc expects it.
         thread = ctypes.c_uint64(0)
         if _prctl(_PR_GET_TID_ADDRESS, ctypes.byref(thread)) != 0:
             raise _failure()

@@ -1,13 +1,18 @@
-r"""The shim's side of its control socket, on which any number of daemons may listen.
+r"""The shim's side of its control socket, which serves any number of daemons.
 
-    to the shim    `k SECONDS\n`  end the script with that grace
-                   `r\n`          tell me when more has been written than there is now
-    from the shim  `d`            more has been written
-                   `t`            the first signal is sent
-                   end of file    the shim is done
+To the shim:
 
-A listener is told of news once, until it asks again: a loud script costs one `d` for each time the
-listener has read everything, not one for each frame.
+- `k SECONDS\n`: kill the script with this grace period.
+- `r\n`: request a notification when more log data has been written.
+
+From the shim:
+
+- `d`: more log data has been written.
+- `t`: the first signal has been sent.
+- End of file: the shim is done.
+
+A listener is notified once until it sends `r` again, so a verbose script costs one `d` each time
+the listener has caught up, not one per frame.
 
 Imported by the shim: standard library only.
 """
@@ -20,33 +25,31 @@ from collections.abc import Callable
 
 
 class PollLoop:
-    """Waits for descriptors and calls who handles them; single-threaded."""
+    """A single-threaded `poll` loop with one handler per descriptor."""
 
     def __init__(self) -> None:
         self._poll = select.poll()
         self._handlers: dict[int, Callable[[], object]] = {}
 
     def add(self, descriptor: int, handler: Callable[[], object]) -> None:
-        """Call the handler whenever the descriptor can be read or has ended."""
+        """Call `handler` whenever the descriptor is readable or at end of file."""
         self._handlers[descriptor] = handler
         self._poll.register(descriptor, select.POLLIN)
 
     def remove(self, descriptor: int) -> None:
-        """Wait for it no longer."""
         del self._handlers[descriptor]
         self._poll.unregister(descriptor)
 
     def poll_once(self, wait_seconds: float | None) -> None:
-        """Wait that long at most, None for ever, and handle what there is."""
+        """Wait up to `wait_seconds` (None: indefinitely) and call the ready handlers."""
         wait_ms = None if wait_seconds is None else int(max(0.0, wait_seconds) * 1000) + 1
         for descriptor, _ in self._poll.poll(wait_ms):
             handler = self._handlers.get(descriptor)
-            if handler is not None:  # else an earlier handler of this round removed it
+            if handler is not None:  # an earlier handler in this round may have removed it
                 handler()
 
 
 def listen_at(path: str) -> socket.socket:
-    """Return a socket that listens there."""
     server = socket.socket(socket.AF_UNIX)
     server.bind(path)
     server.listen()
@@ -54,7 +57,7 @@ def listen_at(path: str) -> socket.socket:
 
 
 class Control:
-    """Serves a listening socket; `on_kill` is called with the grace in seconds."""
+    """Serves the control socket. `on_kill` receives the grace period in seconds."""
 
     def __init__(
         self, server: socket.socket, loop: PollLoop, on_kill: Callable[[float], None]
@@ -63,15 +66,15 @@ class Control:
         self._on_kill = on_kill
         self._listeners: dict[int, socket.socket] = {}
         self._told: set[int] = set()
-        """Listeners that were told of news and have not asked again."""
+        """Listeners that were notified and have not sent `r` since."""
         self._owed: set[int] = set()
-        """Those of them for whom more was written meanwhile."""
+        """Notified listeners for which more data has been written since."""
         self._server = server
         self._server.setblocking(False)
         loop.add(self._server.fileno(), self._accept)
 
     def tell_news(self) -> None:
-        """Tell every listener that more has been written."""
+        """Notify the listeners that more log data has been written."""
         self._owed |= self._told
         for number in self._listeners.keys() - self._told:
             self._told.add(number)
@@ -80,11 +83,11 @@ class Control:
     def _accept(self) -> None:
         with contextlib.suppress(BlockingIOError, ConnectionError):
             listener, _ = self._server.accept()
-            # It may have read before what was written before it was heard: it is owed to look again.
+            # It may have missed data written before it was accepted, so it is owed a notification.
             self.welcome(listener, is_told=True, is_owed=True)
 
     def welcome(self, listener: socket.socket, *, is_told: bool, is_owed: bool) -> None:
-        """Serve one that is connected."""
+        """Start serving a connected listener."""
         listener.setblocking(False)
         number = listener.fileno()
         self._listeners[number] = listener
@@ -126,6 +129,6 @@ class Control:
             self._told.discard(listener.fileno())
 
     def _say(self, listener: socket.socket, word: bytes) -> None:
-        # One that does not listen harms only itself; that it left is noticed by `_on_message`.
+        # A listener that does not read harms only itself; `_on_message` detects disconnects.
         with contextlib.suppress(BlockingIOError, ConnectionError):
             listener.send(word)

@@ -1,23 +1,22 @@
-"""Find every process of a run and end it: TERM, grace, KILL, then look for survivors.
+"""Finds and kills all processes of a run: SIGTERM, grace period, SIGKILL, survivor check.
 
-Several nets, because each alone has a hole:
+Several methods are combined, because none is complete on its own:
 
-- the control group of the run, where the node may make one: the kernel keeps it, nothing leaves it
-  but by root's will, and it is ended at once;
-- the tree below the shim: as a "child subreaper" it inherits every orphan, so what the script
-  started hangs below it whatever it did with sessions, groups and double forks;
-- the mark in the environment (the run's id and attempt) finds what hangs elsewhere, for instance
-  after the shim itself was killed;
-- the session of the script's first process, while that process lives.
+- The run's cgroup, if the node may create one. Only root can leave it, and it is killed atomically.
+- The process tree below the shim. As a child subreaper, the shim inherits every orphan, regardless
+  of sessions, process groups and double forks.
+- The run ID and attempt in a process's environment. This finds processes elsewhere, for example
+  after the shim itself was killed.
+- The session of the script's first process, while that process is alive.
 
-`/proc` may be mounted with `hidepid`: then what a script started as another user is known to be there
-by the kernel's lists of children and members, and cannot be looked at. It counts as alive. Where a look
-fails altogether, that is said, and not that nothing is left.
+If `/proc` is mounted with `hidepid`, another user's processes appear in the kernel's lists of
+children and cgroup members but cannot be inspected. They count as alive. A failed search is
+reported as such, never as "no survivors".
 
 Imported by the shim: standard library only.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# No pathlib: every shim loads this module, and pathlib costs memory.
 # ruff: noqa: PTH110, PTH123, PTH208
 
 import contextlib
@@ -31,10 +30,10 @@ from typing import Final, NamedTuple
 from croncord.node.shim.cgroup import Cgroup
 
 _HAS_PIDFD: Final = hasattr(os, "pidfd_open") and hasattr(signal, "pidfd_send_signal")
-"""Whether Python was built with these calls. The kernel may still refuse them, see `send`."""
+"""Whether Python was built with these calls. The kernel may still reject them; see `send`."""
 
 KILL_SECONDS: Final = 5.0
-"""How long KILL is repeated before what is left is reported as surviving."""
+"""How long SIGKILL is repeated before the remaining processes are reported as survivors."""
 
 _STAT_BYTES = 4096
 _STOP_ROUNDS = 20
@@ -44,7 +43,7 @@ _POLL_SECONDS = 0.05
 
 
 class Process(NamedTuple):
-    """One line of the process table."""
+    """An entry of the process table."""
 
     pid: int
     parent: int
@@ -52,7 +51,7 @@ class Process(NamedTuple):
     session: int
     state: str
     started: int
-    """Clock ticks since boot: together with the pid it names a process for good."""
+    """Start time in clock ticks since boot. Together with the PID, it identifies a process."""
     threads: int = 1
 
     @property
@@ -62,19 +61,19 @@ class Process(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
-        """Whether it can still do something."""
+        """Whether it is neither dead nor a zombie."""
         return self.state not in _DEAD
 
 
 @functools.cache
 def boot_id() -> str:
-    """Name of this boot of the machine."""
+    """Return the kernel's boot ID."""
     with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
         return file.read().strip()
 
 
 def look(pid: int) -> Process | None:
-    """Return the process of that pid, None when there is none that this program may look at."""
+    """Return the process with this PID; None if it does not exist or is hidden."""
     try:
         descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
@@ -85,7 +84,7 @@ def look(pid: int) -> Process | None:
         return None
     finally:
         os.close(descriptor)
-    # The name in parentheses may hold anything, also spaces and parentheses.
+    # The name in parentheses may itself contain spaces and parentheses.
     fields = line[line.rindex(b")") + 2 :].split()
     return Process(
         pid,
@@ -99,7 +98,7 @@ def look(pid: int) -> Process | None:
 
 
 def look_at_own(pid: int) -> Process | None:
-    """Return a process that the kernel named as one of the run's, also when it hides the rest of it."""
+    """Like `look`, but return a placeholder for a run's process that `hidepid` hides."""
     process = look(pid)
     if process is None and _exists(pid):
         return Process(pid, parent=0, group=0, session=0, state=_HIDDEN, started=0)
@@ -117,21 +116,21 @@ def _exists(pid: int) -> bool:
 
 
 def is_running(pid: int, started: int) -> bool:
-    """Whether the process that got this pid at that tick is still alive."""
+    """Check whether the process with this PID and start time is still alive."""
     process = look(pid)
     return process is not None and process.started == started and process.is_alive
 
 
 def process_table() -> dict[int, Process]:
-    """Return all processes this program may see."""
+    """Return all visible processes by PID."""
     found = (look(int(name)) for name in os.listdir("/proc") if name.isdigit())
     return {process.pid: process for process in found if process is not None}
 
 
 def below(roots: Iterable[int]) -> Iterator[Process]:
-    """Yield the living descendants of the roots, each before its own children are looked up.
+    """Yield the live descendants of `roots`, each before its children are listed.
 
-    So who stops a process when it is yielded gets all its children: they cannot grow any more.
+    A caller that stops each process as it is yielded therefore misses no children.
     """
     children_of = _children_lookup()
     todo, seen = list(roots), set(roots)
@@ -146,7 +145,7 @@ def below(roots: Iterable[int]) -> Iterator[Process]:
 
 
 def _children_lookup() -> Callable[[int], list[int]]:
-    """Return how to find the children of a process: as they are now, if the kernel keeps lists."""
+    """Return a function that lists a process's children, live if the kernel supports that."""
     if _has_lists_of_children():
         return _listed_children
     parents: dict[int, list[int]] = {}
@@ -160,7 +159,7 @@ def _has_lists_of_children() -> bool:
 
 
 def blind_spot() -> str:
-    """Say which descendants this program cannot know of; empty when it finds them all."""
+    """Describe the descendants that cannot be detected; empty if all can."""
     if _has_lists_of_children() or look(1) is not None:
         return ""
     return (
@@ -171,7 +170,7 @@ def blind_spot() -> str:
 
 def _listed_children(pid: int) -> list[int]:
     found: list[int] = []
-    with contextlib.suppress(OSError):  # it is gone, and its children are somebody else's now
+    with contextlib.suppress(OSError):  # it has exited and its children were reparented
         for thread in os.listdir(f"/proc/{pid}/task"):
             with open(f"/proc/{pid}/task/{thread}/children", "rb") as file:
                 found += [int(child) for child in file.read().split()]
@@ -179,16 +178,16 @@ def _listed_children(pid: int) -> list[int]:
 
 
 def carries(pid: int, marks: frozenset[bytes]) -> bool:
-    """Whether the process was started with all these `NAME=value` in its environment."""
+    """Check whether the process started with all these `NAME=value` environment entries."""
     try:
         with open(f"/proc/{pid}/environ", "rb") as file:
             return marks <= set(file.read().split(b"\0"))
-    except OSError:  # gone, or somebody else's: not ours then
+    except OSError:  # gone or another user's, so not ours
         return False
 
 
 def marks_of(run_id: str, attempt: int) -> frozenset[bytes]:
-    """Return what every process of an attempt has in its environment, unless it cleaned it."""
+    """Return the environment entries that mark an attempt's processes, unless cleared."""
     return frozenset((f"CRONCORD_RUN_ID={run_id}".encode(), f"CRONCORD_ATTEMPT={attempt}".encode()))
 
 
@@ -199,11 +198,11 @@ def find_processes(
     main: tuple[int, int] | None = None,
     group: Cgroup | None = None,
 ) -> Iterator[Process]:
-    """Yield the living processes of a run: in its group, below the roots, marked, in its session.
+    """Yield a run's live processes, found by cgroup, ancestry, environment and session.
 
-    `main` is pid and start tick of the script's first process: its session counts only while it
-    lives, because afterwards the number may belong to somebody else. The caller, its own ancestors
-    and the roots are never among them. As in `below`, a process comes before its children.
+    `main` is the PID and start time of the script's first process. Its session counts only while it
+    is alive, because the ID may be reused afterwards. The caller, its ancestors and `roots` are
+    never included. As in `below`, a process comes before its children.
     """
     seen = {*roots, *_line_of(os.getpid())}
     for pid in group.pids() if group else ():
@@ -241,19 +240,19 @@ def _line_of(pid: int) -> set[int]:
 
 
 def send(process: Process, signum: int) -> None:
-    """Send a signal to a process that was just seen; nothing happens when it is gone.
+    """Signal a process that was just seen; do nothing if it is gone.
 
-    A pidfd rules out that the pid belongs to another process by now. Where that fails (ENOSYS before
-    Linux 5.3, EPERM from a container's filter, EMFILE), `kill` follows the check of the start tick.
+    A pidfd rules out PID reuse. Where pidfds fail (ENOSYS before Linux 5.3, EPERM from a
+    container's filter, EMFILE), it checks the start time and then calls `kill`.
     """
-    # Gone meanwhile, or not ours to end: what stays is reported as a survivor.
+    # Already gone, or not permitted: any remaining process is reported as a survivor.
     with contextlib.suppress(OSError):
         if not _send_by_pidfd(process, signum) and not _is_replaced(process):
             os.kill(process.pid, signum)
 
 
 def _send_by_pidfd(process: Process, signum: int) -> bool:
-    """Return whether the signal was sent or the process is gone; False when pidfds do not work."""
+    """Return True if the signal was sent or the process is gone, False if pidfds fail."""
     if not _HAS_PIDFD:
         return False
     try:
@@ -271,21 +270,21 @@ def _send_by_pidfd(process: Process, signum: int) -> bool:
 def _is_replaced(process: Process) -> bool:
     try:
         return _start_tick(process.pid) != process.started
-    except OSError:  # no descriptor is free; without its signal it might stay stopped for ever
+    except OSError:  # out of descriptors; without the signal it might stay stopped forever
         return False
 
 
 def _start_tick(pid: int) -> int:
     process = look(pid)
-    return process.started if process else 0  # a hidden one has none
+    return process.started if process else 0  # a hidden process has none
 
 
 def _signal_group(group: int, signum: int) -> None:
-    """Signal all of a process group at once.
+    """Signal a whole process group atomically, except the caller's.
 
-    A fork that is under way when a signal goes to its group starts over and meets the signal
-    (kernel/fork.c, copy_process), so a group that forks all the time cannot slip away. A group
-    never spans sessions, and every session of a run was made by the run; the caller's is spared.
+    A fork in progress when its group is signalled restarts and receives the signal (kernel/fork.c,
+    copy_process), so a constantly forking group cannot escape. A process group never spans
+    sessions, and a run creates all of its own sessions.
     """
     if group > 1 and group != os.getpgrp():
         with contextlib.suppress(OSError):  # gone, or not ours to signal
@@ -293,11 +292,11 @@ def _signal_group(group: int, signum: int) -> None:
 
 
 class Ending:
-    """The end of a run, in steps so that its caller can go on reading output in between.
+    """Kills a run in steps, so that the caller can keep reading its logs in between.
 
-    `find` returns what is alive of the run, `group` is its control group if it has one. `first`
-    returns the pid of the script's first process until that was collected, then 0: its process group is
-    ended also when nobody can look. Times are those of `time.monotonic`.
+    `find` yields the run's live processes, and `group` is its cgroup, if any. `first` returns the
+    PID of the script's first process, or 0 once it has been reaped; its process group is killed
+    even if the search fails. Times are from `time.monotonic`.
     """
 
     def __init__(
@@ -313,23 +312,23 @@ class Ending:
         self._kill_at = time.monotonic() + grace_seconds
         self._give_up_at = self._kill_at + KILL_SECONDS
         self.survivors: tuple[int, ...] = ()
-        """Pids that were alive when it gave up."""
+        """PIDs that were still alive when it gave up."""
         self.unseen = ""
-        """Why it is not known whether anything is left; empty when it is."""
+        """Why it is unknown whether any process survived; empty if that is known."""
         self.asked = 0
-        """How many processes got TERM."""
+        """The number of processes that received SIGTERM."""
         self.is_over = False
         self.next_step_at = 0.0
         self._ask()
 
     def hasten(self, grace_seconds: float) -> None:
-        """Shorten the grace."""
+        """Shorten the grace period."""
         self._kill_at = min(self._kill_at, time.monotonic() + grace_seconds)
         self._give_up_at = self._kill_at + KILL_SECONDS
         self.next_step_at = 0.0
 
     def step(self) -> None:
-        """Go on; call it again at `next_step_at` until `is_over`."""
+        """Advance the kill. Call it again at `next_step_at` until `is_over`."""
         begun = time.monotonic()
         left = list(self._search())
         is_done = not left and not self.unseen
@@ -341,7 +340,8 @@ class Ending:
         elif begun >= self._give_up_at:
             self.survivors = tuple(sorted(process.pid for process in left))
             self.is_over = True
-        # On a machine with very many processes a look is dear: spend a tenth of the time on it.
+        # Searching is expensive on a host with very many processes: limit it to a tenth of the
+        # time.
         pause = max(_POLL_SECONDS, 10 * (time.monotonic() - begun))
         self.next_step_at = time.monotonic() + pause
         if begun < self._kill_at:
@@ -355,8 +355,8 @@ class Ending:
             self.unseen = f"could not list the script's processes: {error.strerror}"
 
     def _ask(self) -> None:
-        # A second look finds what was forked during the first. Later ones get no TERM: they may be
-        # what the script's own clean-up started.
+        # A second search finds processes forked during the first. Later ones get no SIGTERM,
+        # because the script's own cleanup may have started them.
         asked: set[tuple[int, int]] = set()
         for _ in range(2):
             for process in list(self._search()):
@@ -366,7 +366,9 @@ class Ending:
                     send(process, signal.SIGCONT)
         self.asked = len(asked)
         has_grace = time.monotonic() < self._kill_at
-        if self.unseen and not asked and has_grace:  # no search works: its process group is known
+        if (
+            self.unseen and not asked and has_grace
+        ):  # the search failed, but the process group is known
             _signal_group(self._first(), signal.SIGTERM)
             _signal_group(self._first(), signal.SIGCONT)
 
@@ -376,8 +378,8 @@ class Ending:
         if self.unseen and (first := self._first()):
             with contextlib.suppress(OSError):
                 os.killpg(first, signal.SIGKILL)
-        # Stopped processes fork no more. Each is stopped at the moment it is found, because one that
-        # forks and exits all the time would be gone after a whole look.
+        # Stopped processes cannot fork. Stop each one as soon as it is found, because one that
+        # keeps forking and exiting would be gone by the end of the search.
         stopped: dict[tuple[int, int], Process] = {}
         for _ in range(_STOP_ROUNDS):
             known = len(stopped)
@@ -390,6 +392,6 @@ class Ending:
                 break
         for process in stopped.values():
             send(process, signal.SIGKILL)
-        # A member of a stopped group that no search found got no KILL, and must not stay stopped.
+        # A member of a stopped group that no search found got no SIGKILL and must not stay stopped.
         for group in {process.group for process in stopped.values()}:
             _signal_group(group, signal.SIGCONT)

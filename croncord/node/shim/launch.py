@@ -1,10 +1,11 @@
-"""From an order to a running script: fork, become its user, enter its directory, exec.
+"""Starts a script from a launch spec: fork, switch user, change directory, exec.
 
-Imported by the shim: standard library only. Scripts that need no preparation by a process of
-their own are started by `croncord.node.shim.spawn`.
+Scripts that need no setup in their own process are started by `spawn` instead.
+
+Imported by the shim: standard library only.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# No pathlib: every shim loads this module, and pathlib costs memory.
 # ruff: noqa: PTH110
 
 import contextlib
@@ -47,7 +48,7 @@ class LaunchError(Exception):
 
 
 class JoinError(LaunchError):
-    """The script was not started because the kernel refused it entry to its control group."""
+    """The script was not started because it could not be moved into its cgroup."""
 
 
 class Launched(NamedTuple):
@@ -57,15 +58,15 @@ class Launched(NamedTuple):
     stdout: int
     stderr: int
     notes: str
-    """What its reader should know, as a sentence; normally empty."""
+    """A message for the user; normally empty."""
     at: float
-    """When it began, by `boottime`."""
+    """The start time, from `boottime`."""
 
 
 def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
-    """Start the script of an order, see `croncord.node.process.launch_spec`, in that control group.
+    """Start the script of a launch spec in the given cgroup.
 
-    Raises LaunchError when it could not be started; then no process is left.
+    Raises LaunchError if it cannot be started; no process is left behind.
     """
     out_read, out_write = os.pipe()
     err_read, err_write = os.pipe()
@@ -73,7 +74,7 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
     try:
         try:
             started = start(order, group, out_write, err_write)
-        except NotImplementedError:  # a Python that was built for systems of before 2017
+        except NotImplementedError:  # Python was built for a system older than 2017
             started = _fork(order, group, out_write, err_write)
     except Stumble as stumble:
         os.close(out_read)
@@ -87,7 +88,7 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
 
 
 def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
-    """Start a script that has to be prepared by its own process. Raises Stumble."""
+    """Start a script that needs setup in its own process. Raises `Stumble`."""
     word_read, word_write = os.pipe()
     try:
         pid = os.fork()
@@ -100,7 +101,7 @@ def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> St
     finally:
         os.close(word_write)
     said = b""
-    # Ends when the exec closes the other end, or when the child gives up.
+    # Ends when exec closes the other end, or when the child exits.
     while part := os.read(word_read, _WORDS_BYTES):
         said += part
     os.close(word_read)
@@ -139,7 +140,7 @@ def _become_script(
         stage = "interpreter"
         argv = order["argv"]
         os.execve(argv[0], argv, order["environment"])  # noqa: S606  running scripts is the trade
-    # Whatever it is, the parent must hear of it: this process may never return into the shim's code.
+    # Report any error to the parent: this process must never return into the shim's code.
     except BaseException as error:  # noqa: BLE001
         number = error.errno if isinstance(error, OSError) and error.errno else 0
         with contextlib.suppress(OSError):
@@ -148,15 +149,15 @@ def _become_script(
 
 
 def _reset_signals() -> None:
-    # Ignored signals stay ignored over exec; handlers do not.
+    # Ignored signals stay ignored across exec; handlers are reset.
     for number in IGNORED:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
 
 
 def _place_descriptors(out: int, err: int, word: int) -> None:
-    """Make 0 empty, 1 and 2 the pipes, 3 the word pipe, and close everything else."""
-    # The shim keeps 0 to 2 open, so none of these sits on a number that is wanted.
+    """Set descriptor 0 to /dev/null, 1 and 2 to the pipes, 3 to the status pipe; close the rest."""
+    # The shim keeps 0 to 2 open, so none of these descriptors collides with a target.
     nothing = os.open(os.devnull, os.O_RDONLY)
     for wanted, end in enumerate((nothing, out, err)):
         os.dup2(end, wanted)

@@ -1,4 +1,4 @@
-"""What the shim writes down of a script's output, within a limit and whatever the disk does.
+"""The shim's capture of a script's stdout and stderr, size-limited and safe on a full disk.
 
 Imported by the shim: standard library and `croncord.protocol.log_frames` only.
 """
@@ -27,12 +27,12 @@ __all__ = ["STDERR", "STDOUT", "Capture"]
 
 
 class Capture:
-    """Appends frames to a spool.
+    """Appends log frames to a spool file.
 
-    The first `head_bytes` of output are kept as they come. Of what follows the last `tail_bytes`
-    are kept aside and appended at the end. What lies between, and what the disk refuses, is counted
-    and marked by a gap frame where it is missing. Nothing here raises for a full disk: a script
-    must not suffer from it. Meanwhile remarks give glimpses of what is printed.
+    The first `head_bytes` are written as they arrive. Of the rest, the last `tail_bytes` are
+    buffered and appended at the end, with periodic previews until then. Data in between, or that
+    cannot be written, is counted and marked with a gap frame. A full disk never raises, because it
+    must not affect the script.
     """
 
     def __init__(
@@ -43,9 +43,9 @@ class Capture:
         masks: Mapping[int, Mask] = MappingProxyType({}),
         recorder: OutputRecorder | None = None,
     ) -> None:
-        """Take the open spool, how much is kept, and what takes secrets out of each stream.
+        """`spool` is an open descriptor; `masks` redact secrets from each stream.
 
-        The `recorder` gets everything that the script prints, including what is not kept.
+        `recorder` receives everything that the script prints, including what is dropped.
         """
         self.recorder = recorder
         self._masks = masks
@@ -59,10 +59,10 @@ class Capture:
         self._missing = 0
         self._glimpses = Glimpses()
         self.dropped_bytes = 0
-        """All output that is missing from the spool."""
+        """Total log bytes missing from the spool."""
 
     def go_on(self, *, started: float, size: int, room: int, missing: int) -> None:
-        """Continue a spool of that size, with so much room left before `head_bytes` are full."""
+        """Resume an existing spool of `size` bytes, with `room` bytes of the head left."""
         self._started = started
         self._size = size
         self._room = room
@@ -74,23 +74,23 @@ class Capture:
 
     @property
     def milliseconds(self) -> int:
-        """Whole milliseconds since the start."""
+        """Elapsed milliseconds since the start."""
         return int((boottime() - self._started) * 1000)
 
     @property
     def is_over_limit(self) -> bool:
-        """Whether more was written than is kept."""
+        """Whether the script has printed more than the log limit."""
         return self._beyond_bytes > self._tail_bytes
 
     def take(self, stream: int, data: bytes) -> None:
-        """Keep what was read from one of the script's pipes, without the secrets in it."""
+        """Capture data from one of the script's pipes, with secrets masked."""
         if self.recorder is not None:
             self.recorder.feed_raw(stream, data)
         mask = self._masks.get(stream)
         self._keep(stream, mask.feed(data) if mask else data)
 
     def flush(self) -> None:
-        """Keep what the masks hold back. Call this when the script has ended."""
+        """Capture the data that the masks hold back. Call this when the script has ended."""
         for stream, mask in self._masks.items():
             self._keep(stream, mask.end())
 
@@ -108,16 +108,16 @@ class Capture:
 
     @property
     def glimpse_at(self) -> float | None:
-        """When `glimpse` has something to do, on the monotonic clock."""
+        """Monotonic time at which the next preview is due."""
         return self._glimpses.due_at
 
     def glimpse(self) -> bool:
-        """Write a glimpse of what is not kept, if one is due; returns whether it was."""
+        """Write a preview of the dropped data if one is due; return whether it was written."""
         told = self._glimpses.take(time.monotonic())
         return bool(told) and self._write(SYSTEM, told)
 
     def end(self, result: bytes) -> None:
-        """Write what is held back or missing, the tail, then the end frame."""
+        """Write the held-back data, any gap, the tail and the end frame."""
         self.flush()
         for frame in self._tail_frames():
             if not self._fill_gap() or not self._append(frame):
@@ -136,7 +136,7 @@ class Capture:
         before = self._tail.cut_bytes
         try:
             self._tail.push(encode_frame(stream, rest, self.milliseconds))
-        except OSError:  # no room, or no directory any more
+        except OSError:  # disk full, or the directory is gone
             self._miss(len(rest))
         self._miss(self._tail.cut_bytes - before)
 
@@ -151,7 +151,7 @@ class Capture:
     def _tail_frames(self) -> Iterator[bytes]:
         try:
             yield from self._tail.frames()
-        except OSError:  # a disk that does not even read: the result still gets its end frame
+        except OSError:  # even if reads fail, the end frame must be written
             return
 
     def _miss(self, count: int) -> None:
@@ -171,7 +171,7 @@ class Capture:
         try:
             while written < len(frame):
                 written += os.write(self._spool, frame[written:])
-        except OSError:  # no room, most likely: take back the half frame and count it as missing
+        except OSError:  # probably a full disk: remove the partial frame and count it as missing
             os.ftruncate(self._spool, self._size)
             return False
         self._size += len(frame)

@@ -26,7 +26,7 @@ _READ_BYTES: Final = 256 * 1024
 
 
 def unmasked_output(values: Mapping[str, str], secrets: Iterable[str] = ()) -> str:
-    """Encode true names and values, with the parts of them that downstream runs must mask."""
+    """Encode unmasked names and values, with the substrings that downstream runs must mask."""
     return json.dumps({"values": values, "secrets": sorted(secrets)}, ensure_ascii=False)
 
 
@@ -55,16 +55,14 @@ class OutputRecorder:
         self._is_complete = True
 
     def feed_raw(self, stream: int, data: bytes) -> None:
-        """Read what the script printed."""
         self._raw.feed(stream, data)
 
     def feed_masked(self, stream: int, data: bytes) -> None:
-        """Read the same stream after masking."""
         if self._secrets:
             self._masked.feed(stream, data)
 
     def catch_up(self, spool: int, *, is_complete: bool) -> None:
-        """Read what the compiled shim wrote. It does not run scripts that have secrets."""
+        """Parse the spool written by the compiled shim, which never runs scripts with secrets."""
         self._is_complete = is_complete
         try:
             with open(f"/proc/self/fd/{spool}", "rb") as file:  # noqa: PTH123  no pathlib in a shim

@@ -1,6 +1,7 @@
-"""What a script is held to by the kernel from its first instruction: limits, umask, priorities.
+"""Applies resource limits, umask and priorities before a script starts.
 
-Called in the forked child while it is still the shim's user, because only that one may raise some.
+Called in the forked child while it still runs as the shim's user, the only one allowed to raise
+some of them.
 
 Imported by the shim: standard library only.
 """
@@ -23,7 +24,7 @@ _IOPRIO_SET: Final = {
     "armv7l": 314,
     "i686": 289,
 }
-"""Number of the system call, which the C library has no name for."""
+"""System call numbers of `ioprio_set`, for which libc has no wrapper."""
 _WHO_PROCESS = 1
 _CLASS_SHIFT = 13
 _IDLE = 3
@@ -32,9 +33,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def constrain(order: dict[str, Any], group: Cgroup | None) -> None:
-    """Bind this process, and all it will start, to what its order says. Raises OSError.
+    """Apply a launch spec's limits to this process and its children. Raises OSError.
 
-    What its group holds is not set again.
+    Limits that the cgroup enforces are not set again.
     """
     os.umask(order["umask"])
     if order["nice"]:
@@ -44,8 +45,8 @@ def constrain(order: dict[str, Any], group: Cgroup | None) -> None:
     if order["open_files"] is not None:
         _lower(resource.RLIMIT_NOFILE, order["open_files"])
     uid = os.getuid() if order["uid"] is None else order["uid"]
-    # This limit counts all threads of the user, also those of other runs, and never holds root;
-    # there, and in a namespace of its own, the shim's looks have to do.
+    # RLIMIT_NPROC counts all of the user's threads, including other runs', and does not apply to
+    # root. For root, and in a separate namespace, only the shim's polling enforces the limit.
     is_held = group is not None and group.holds_processes
     if order["processes"] is not None and not is_held and uid != 0:
         _lower(resource.RLIMIT_NPROC, threads_of_user(uid) + order["processes"])

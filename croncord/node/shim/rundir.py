@@ -1,27 +1,30 @@
-"""The directory of an attempt: what lies in it, who writes it, and who decides that it starts.
+"""Layout of an attempt's run directory, and the lock that decides whether it starts.
 
-    order     daemon  JSON: what to start and how
-    script    daemon  the bytes that run
-    secrets   daemon  JSON: secret variables; gone as soon as the shim has read them
-    masked    daemon  JSON: secrets that are only masked, and variables that contain them; gone likewise
-    meta      shim    JSON: the shim's pid, its start tick, the boot id; see `take`
-    control   shim    Unix socket: the daemon listens for news and asks for a kill
-    main      shim    JSON: pid, start tick and start time of the script's first process
-    spool     shim    frames of output, the last one an end frame
-    result    shim    JSON, equal to the payload of the end frame; its room is reserved at the start
-    outputs   shim    JSON, written before the result if needed: see `croncord.node.shim.output_record`
-    trouble   shim    what the shim itself had to complain about, normally empty
-    files     script  what it leaves here is kept; elsewhere when its user cannot come here
-    upstream  daemon  what the run before this one left, beside `files`
-    upstream.json  daemon  the upstream runs, for the script; beside `files`
-    given     daemon  files that the run was started with, each in a directory of its parameter
-    contents  daemon  the files that the script left, packed
-    packed    daemon  JSON: how many they are; written when `contents` is whole
+Each file, with its writer:
 
-Imported by the shim: standard library only.
+- `order` (daemon): the launch spec, as JSON.
+- `script` (daemon): the exact bytes to run.
+- `secrets` (daemon): secret variables, as JSON. The shim deletes it on reading.
+- `masked` (daemon): secrets that are only masked, and variables that contain them, as JSON. Also
+  deleted on reading.
+- `meta` (shim): the shim's PID, start tick and boot ID, as JSON. See `take`.
+- `control` (shim): Unix socket on which the daemon receives updates and requests a kill.
+- `main` (shim): PID, start tick and start time of the script's first process, as JSON.
+- `spool` (shim): log frames, followed by an end frame.
+- `result` (shim): the end frame's JSON payload. Its space is reserved at the start.
+- `outputs` (shim): JSON, written before the result if needed. See `OutputRecorder`.
+- `trouble` (shim): the shim's own error messages, normally empty.
+- `files` (script): artifacts. Placed elsewhere if the script's user cannot access this directory.
+- `upstream` (daemon): artifacts of upstream runs, next to `files`.
+- `upstream.json` (daemon): the upstream runs, for the script to read, next to `files`.
+- `given` (daemon): input files, in one directory per parameter.
+- `contents` (daemon): the packed artifacts.
+- `packed` (daemon): the artifact count, as JSON. Written when `contents` is complete.
+
+The shim imports this module, so it uses only the standard library.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# Paths are strings because importing pathlib would cost memory in every shim.
 # ruff: noqa: PTH104, PTH108, PTH118, PTH123
 
 import json
@@ -30,9 +33,9 @@ from typing import Any, Final
 
 
 class StartRefused(Exception):
-    """The script cannot be started on this machine; the message is for the person who reads the run.
+    """The script cannot be started on this host. The message is shown to the user.
 
-    It never leaves this package: the runner turns it into a run that ended as `start_failed`.
+    The runner catches this exception and ends the run as `start_failed`.
     """
 
 
@@ -55,14 +58,14 @@ CONTENTS: Final = "contents"
 PACKED: Final = "packed"
 
 RESULT_BYTES: Final = 16 * 1024
-"""Room reserved for the result, so that a disk that fills up meanwhile does not lose it."""
+"""Space reserved for the result, so that it can be written even if the disk fills up."""
 
 
 def take(directory: str, meta: dict[str, Any]) -> bool:
-    """Make the `meta` file unless it is there; returns whether this call made it.
+    """Create the `meta` file atomically, and return False if it already exists.
 
-    The shim takes the directory before it starts anything. A daemon that comes back and finds a
-    directory without `meta` takes it too: then a shim that is still on its way starts nothing.
+    The shim calls this before it starts anything. A restarted daemon also calls it for each
+    directory without `meta`, which prevents a late shim from starting the script.
     """
     draft = _write_draft(directory, META, meta)
     try:
@@ -75,7 +78,7 @@ def take(directory: str, meta: dict[str, Any]) -> bool:
 
 
 def read_json(directory: str, name: str) -> dict[str, Any] | None:
-    """Return what the file says, None when it is missing or not whole."""
+    """Return the file's JSON object, or None if the file is missing or incomplete."""
     try:
         descriptor = os.open(os.path.join(directory, name), os.O_RDONLY)
     except FileNotFoundError:
@@ -106,12 +109,12 @@ def _take_json(directory: str, name: str) -> dict[str, Any]:
 
 
 def write_json(directory: str, name: str, content: dict[str, Any]) -> None:
-    """Write the file so that a reader sees all of it or nothing."""
+    """Write the file atomically."""
     os.rename(_write_draft(directory, name, content), os.path.join(directory, name))
 
 
 def _write_draft(directory: str, name: str, content: dict[str, Any]) -> str:
-    # No file objects: what a shim touches of the interpreter is copied for each.
+    # Avoid file objects: each shim gets its own copy of any interpreter memory that it touches.
     draft = os.path.join(directory, f".{name}.{os.getpid()}")
     descriptor = os.open(draft, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600)
     try:

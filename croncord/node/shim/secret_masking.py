@@ -1,8 +1,10 @@
-"""Takes secrets out of output as it is written down: `***` stands for each.
+"""Masks secrets in logs as they are written, replacing each with `***`.
 
-It finds the literal value, and the forms in which a shell prints it: unquoted, or traced by `set -x`.
-It does not find what a script encodes (Base64, a hash, a part). Each longer line of a multi-line value
-is also masked by itself. Imported by the shim: standard library only.
+It finds the literal value and the forms in which a shell prints it: unquoted, or traced by `set
+-x`. It does not find values that a script transforms (Base64, a hash, a substring). Each longer
+line of a multi-line value is also masked on its own.
+
+Imported by the shim: standard library only.
 """
 
 import re
@@ -11,16 +13,16 @@ from typing import Final
 
 STARS: Final = b"***"
 CHARACTERS_MIN: Final = 4
-"""A shorter value would be found everywhere."""
+"""A shorter value would match everywhere."""
 _LINE_BYTES_MIN: Final = 8
 _LOOK_BYTES: Final = 16
 _QUOTED_BY_BASH: Final = re.compile(rb"""['"\\|&;()<>!{}*\[?\]^$`]|^[#~]|[=:]~""")
 
 
 class Mask:
-    """One stream: bytes go in as they come, in pieces that end anywhere.
+    """Streaming masker for one stream, whose chunks may be split anywhere.
 
-    What may be the beginning of a secret is held back until the next piece, or the end, tells.
+    A possible prefix of a secret is held back until the next chunk or the end decides it.
     """
 
     def __init__(self, values: Iterable[str]) -> None:
@@ -32,7 +34,7 @@ class Mask:
         self._held = b""
 
     def feed(self, data: bytes) -> bytes:
-        """Return what may be written down now."""
+        """Return the masked data that is safe to write now."""
         if self._pattern is None or not data:
             return data
         data = self._held + data
@@ -50,7 +52,7 @@ class Mask:
         return b"".join(told)
 
     def end(self) -> bytes:
-        """Return what was held back: nothing more comes."""
+        """Return the held-back data, masked, at the end of the stream."""
         held, self._held = self._held, b""
         return held if self._pattern is None else self._pattern.sub(STARS, held)
 
@@ -60,7 +62,7 @@ class Mask:
         return [form.decode(errors="replace") for form in found]
 
     def _open_at(self, data: bytes, start: int) -> int:
-        """Return from where on the data may be the beginning of a secret; its end if nowhere."""
+        """Return where a possibly incomplete secret starts, or `len(data)` if there is none."""
         assert self._beginning is not None
         first = max(start, len(data) - len(self._known[0]) + 1)
         for beginning in self._beginning.finditer(data, first):
@@ -69,7 +71,7 @@ class Mask:
             look = data[at : at + _LOOK_BYTES]
             for form in self._known:
                 if len(form) <= left:
-                    break  # the longest come first
+                    break  # sorted longest first
                 if form.startswith(look) and form.startswith(data[at:]):
                     return at
         return len(data)
@@ -87,7 +89,7 @@ def _forms(value: str) -> list[bytes]:
 
 
 def _escaped(text: bytes) -> bytes:
-    """Return a text as it appears between single quotes in a trace of bash."""
+    """Return a text as it appears between single quotes in a bash trace."""
     return text.replace(b"'", b"'\\''")
 
 

@@ -1,9 +1,9 @@
-"""Starts a script that needs nothing done between the fork and the exec: the usual and cheap case.
+"""Fast path for starting a script that needs no setup between fork and exec.
 
-`posix_spawn` lends the new process the shim's memory until its exec. A fork copies the page tables,
-then every page that either of the two touches, and throws all away again: half of what a shim cost.
+`posix_spawn` shares the shim's memory with the child until exec. A fork copies the page tables and
+every page that either process writes, which doubles the cost of a shim.
 
-Imported by the shim: standard library only.
+The shim imports this module, so it uses only the standard library.
 """
 
 import os
@@ -23,14 +23,15 @@ IGNORED: Final = (
     signal.SIGPIPE,
     signal.SIGXFSZ,
 )
-"""What zygote and shim ignore, and a script must not, because an exec changes nothing about it."""
+"""Signals that the zygote and shim ignore. They must be reset for the script, because exec keeps
+them ignored."""
 FALLBACK_DIRECTORY: Final = "/"
 
 _OWN_UMASK = 0o077
 
 
 class Stumble(Exception):
-    """The script did not start; says at which stage, see `croncord.node.shim.launch`."""
+    """The script failed to start at the given `stage`. See `croncord.node.shim.launch`."""
 
     def __init__(self, stage: str, error: OSError | ValueError) -> None:
         super().__init__(str(error))
@@ -39,7 +40,7 @@ class Stumble(Exception):
 
 
 def is_plain(order: Mapping[str, Any]) -> bool:
-    """Whether all that the order wants can be had by inheritance."""
+    """Check whether the script can inherit everything that the launch spec requires."""
     return (
         order["uid"] is None
         and order["nice"] == 0
@@ -52,38 +53,38 @@ def is_plain(order: Mapping[str, Any]) -> bool:
 
 
 WAIT_SECONDS_MAX: Final = 2.5
-"""A shim is made two seconds ahead at most; more to wait is a clock that differs from its node's."""
+"""Shims are created at most two seconds early, so a longer wait indicates a clock mismatch."""
 
 
 def boottime() -> float:
-    """Return seconds since the machine booted, those included that it slept: a run's time."""
+    """Return seconds since boot, including suspend. Run durations use this clock."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def close_from(first: int) -> None:
-    """Close every descriptor from this number on.
+    """Close all file descriptors from `first` upward.
 
-    Without `close_range` (Linux 5.9) Python closes each number in turn, so the range ends at the
-    highest open descriptor: the limit of open files is a billion in some containers.
+    Without `close_range` (Linux 5.9), Python closes each number in turn. The range therefore ends
+    at the highest open descriptor, since some containers set the open file limit to a billion.
     """
     os.closerange(first, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208  no pathlib in a shim
 
 
 class Started(NamedTuple):
-    """A script that began."""
+    """A started script."""
 
     pid: int
     note: str
-    """For the reader; normally empty."""
+    """Message for the user, normally empty."""
     at: float
-    """By `boottime`."""
+    """Start time on the `boottime` clock."""
 
 
 def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
-    """Start the script of a plain order when its instant has come.
+    """Start the script at its start time. Requires `is_plain(order)`. Raises `Stumble`.
 
-    The script inherits directory, umask and group, so this process takes them on for a moment;
-    in the group it may have been born. Raises Stumble.
+    The script inherits the working directory, umask and cgroup, so this process switches to them
+    temporarily. It may already be in the cgroup.
     """
     is_guest = group is not None and not group.is_inside
     stage, note = "group", ""
@@ -113,7 +114,7 @@ def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) ->
             setsigdef=IGNORED,
         )
         at = boottime()
-    except (OSError, ValueError) as error:  # a value with a zero byte, for one
+    except (OSError, ValueError) as error:  # e.g. a value with a NUL byte
         raise Stumble(stage, error) from error
     finally:
         if group is not None and is_guest:
@@ -127,15 +128,15 @@ def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) ->
 def wait_for_instant(order: Mapping[str, Any]) -> None:
     """Wait until the script may start.
 
-    Joining a control group can take the kernel 20 ms and more, so it is done before.
+    Join the cgroup before calling this, because joining can take 20 ms or more.
     """
-    # Not time.sleep: that fails under libfaketime, with which people try how jobs take another date.
+    # time.sleep fails under libfaketime, which users run to test jobs on other dates.
     wait_seconds = order["not_before"] - time.monotonic()
     select.select((), (), (), min(WAIT_SECONDS_MAX, max(0.0, wait_seconds)))
 
 
 def enter(order: Mapping[str, Any]) -> str:
-    """Enter the script's directory; returns a note when it had to be another. Raises OSError."""
+    """Enter the working directory. Returns a note if the fallback was used. Raises OSError."""
     try:
         os.chdir(order["directory"])
     except OSError as error:

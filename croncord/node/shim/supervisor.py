@@ -1,12 +1,13 @@
-"""What stands beside a running script: one small process that sees it through to its end.
+"""The shim: a small process that supervises one script until it exits.
 
-The shim holds the script's pipes, its time limit and its exit status, writes frames to the spool
-and the result at the end. It needs nobody: daemon and zygote may die, be upgraded, come back.
+The shim owns the script's pipes, timeout and exit status. It writes log frames to the spool and
+finally the result. It keeps running if the daemon or the zygote exits or is upgraded.
 
-Imported by the zygote: standard library and `croncord.protocol.log_frames` only. No threads.
+The zygote imports this module, so it uses only the standard library and
+`croncord.protocol.log_frames`, and no threads.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# Paths are strings because importing pathlib would cost memory in every shim.
 
 import contextlib
 import ctypes
@@ -31,12 +32,12 @@ from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime
 from croncord.node.shim.usage import Gauge, cpu_seconds
 
 DRAIN_SECONDS: Final = 2.0
-"""How long output is still read after the script has ended but somebody holds its pipes open."""
+"""How long to keep reading after the script exits while another process holds its pipes open."""
 
 _READY_SECONDS = 0.1
-"""So long before its instant the process of a script is made ready: that takes some kernels a while."""
+"""Lead time for preparing the script's process, which is slow on some kernels."""
 _PIPE_BYTES = 65_535
-_LAST_FRAMES = 17  # a pipe holds at most a mebibyte
+_LAST_FRAMES = 17  # a pipe holds at most 1 MiB
 _NAMED_LEFTOVERS = 10
 # The result has to fit into its reserved room and into one frame.
 _NAMED_SURVIVORS = 100
@@ -49,14 +50,14 @@ _prctl = ctypes.CDLL(None, use_errno=True).prctl
 def become_shim(
     directory: str, tell: Callable[[str, dict[str, Any]], None], *, is_inside: bool
 ) -> NoReturn:
-    """Turn this freshly forked process into the shim of that directory, until the script's end.
+    """Turn this newly forked process into the shim of `directory`. Never returns.
 
-    What is ignored and that SIGCHLD only wakes it up, it has from the zygote. `is_inside` says that
-    it was born in the run's control group.
+    Ignored signals and the no-op SIGCHLD handler are inherited from the zygote. `is_inside` means
+    that the process was created in the run's cgroup.
 
-    `tell` is called once: with an empty string and this shim's `meta` when the script runs or the
-    result says why not, with a sentence when not even a result can be written. The process ends
-    quietly, calling nothing, when the directory is taken already.
+    `tell` is called once: with "" and the shim's `meta` when the script is running or its start
+    failure is recorded, or with an error message if no result can be written. If the directory is
+    already taken, the process exits without calling it.
     """
     os.setsid()
     os.umask(0o077)
@@ -77,12 +78,12 @@ def become_shim(
 
 
 def take_name() -> None:
-    """Let people know what this process is."""
+    """Set the process name shown by `ps` and `top`."""
     _prctl(_PR_SET_NAME, b"croncord-shim", 0, 0, 0)
 
 
 def redirect_descriptors() -> None:
-    """Leave nothing of who started this process but what it complains about."""
+    """Redirect stdin to /dev/null, and stdout and stderr to the shim's error file."""
     nothing = os.open(os.devnull, os.O_RDONLY)
     trouble = os.open(rundir.TROUBLE, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     for wanted, file in enumerate((nothing, trouble, trouble)):
@@ -99,7 +100,7 @@ def _new_shim(*, is_inside: bool) -> "Shim":
 
 
 class Files(NamedTuple):
-    """What a shim holds open of its directory."""
+    """The files that a shim keeps open in its run directory."""
 
     result: int
     spool: int
@@ -107,21 +108,21 @@ class Files(NamedTuple):
 
 
 def open_files() -> Files:
-    """Make what the shim writes, and reserve room for the result. Raises OSError."""
+    """Create the shim's files and reserve space for the result. Raises OSError."""
     result = os.open(rundir.RESULT, os.O_CREAT | os.O_WRONLY, 0o600)
     try:
         os.posix_fallocate(result, 0, rundir.RESULT_BYTES)
-    except OSError:  # not supported here; on a full disk the writing fails too
+    except OSError:  # unsupported here, or the disk is full and the write below fails too
         at = 0
         while at < rundir.RESULT_BYTES:
             at += os.pwrite(result, bytes(rundir.RESULT_BYTES - at), at)
     spool = os.open(rundir.SPOOL, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
-    # The path is relative: the whole one may be too long for a socket.
+    # Use a relative path, because the absolute one may be too long for a socket.
     return Files(result, spool, listen_at(rundir.CONTROL))
 
 
 class Shim:
-    """Sees one script through. The working directory is the run's directory."""
+    """Supervises one script. The working directory is the run directory."""
 
     def __init__(self, order: dict[str, Any], files: Files, *, is_inside: bool) -> None:
         self._order = order
@@ -137,7 +138,7 @@ class Shim:
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)
         self._pipes: dict[int, int] = {}
-        """The stream of each pipe that is open."""
+        """Maps each open pipe to its stream."""
         self._main = 0
         self._status: int | None = None
         self._started_ms = 0
@@ -155,7 +156,7 @@ class Shim:
         self._gauge = Gauge(order["memory_bytes"], order["processes"])
 
     def see_through(self, tell_ready: Callable[[], None]) -> None:
-        """Start the script, stay until it has ended, write the result."""
+        """Start the script, supervise it until it exits, and write the result."""
         self._watch_children()
         self._begin(boottime())
         try:
@@ -176,7 +177,7 @@ class Shim:
         self._stay()
 
     def go_on(self, begun: dict[str, Any]) -> None:
-        """Continue what the compiled shim began, see `hand_over` in `compiled/shim.c`."""
+        """Take over a running script from the compiled shim (`hand_over` in `compiled/shim.c`)."""
         self._watch_children()
         self._group = group_of(self._order, is_inside=self._is_inside)
         self._main = begun["main"]
@@ -207,7 +208,7 @@ class Shim:
         self._write_result()
 
     def _wait_ahead(self) -> None:
-        """Wait until shortly before the script's instant, or until its end is asked for."""
+        """Wait until shortly before the start time, or until a kill is requested."""
         give_up_at = time.monotonic() + WAIT_SECONDS_MAX
         start_at = min(self._order["not_before"], give_up_at) - _READY_SECONDS
         while self._ending is None and (wait_seconds := start_at - time.monotonic()) > 0:
@@ -230,7 +231,7 @@ class Shim:
             if self._order["cpu_percent"] is not None:
                 told = f"cannot enforce limits.cpu_percent: {error.strerror}"
                 raise LaunchError(told) from error
-            # All else works without a group as well: the tree is looked at and searched for.
+            # Other features work without a cgroup, by polling and scanning the process tree.
             self._notes.append(f"the script ran without a cgroup: {error.strerror}")
             return
         self._group = group
@@ -256,7 +257,7 @@ class Shim:
             "started": main.started if main else 0,
             "started_ms": self._started_ms,
         }
-        with contextlib.suppress(OSError):  # only a help for the case that this shim gets killed
+        with contextlib.suppress(OSError):  # only needed if this shim is killed
             rundir.write_json(".", rundir.MAIN, known)
         if launched.notes:
             self._notes.append(launched.notes)
@@ -268,7 +269,7 @@ class Shim:
         self._loop.add(pipe, functools.partial(self._read, pipe))
 
     def _read(self, pipe: int) -> bool:
-        """Take what there is, at most a frame; returns whether there was anything."""
+        """Read up to one frame from the pipe, and return False at end of file."""
         data = os.read(pipe, _PIPE_BYTES)
         if data:
             self._capture.take(self._pipes[pipe], data)
@@ -282,7 +283,7 @@ class Shim:
         return bool(data)
 
     def _read_the_rest(self) -> None:
-        """Take what is in the pipes when nobody waits for more, also on a machine that stalled."""
+        """Drain the pipes without blocking, so that no data is lost if the host stalled."""
         for pipe in list(self._pipes):
             os.set_blocking(pipe, False)
             with contextlib.suppress(BlockingIOError):
@@ -290,7 +291,7 @@ class Shim:
                     if not self._read(pipe):
                         break
 
-    # Time
+    # Main loop and timers
 
     def _turn(self) -> None:
         self._loop.poll_once(self._wait_seconds())
@@ -299,7 +300,7 @@ class Shim:
             self._control.tell_news()
         if self._is_watching and time.monotonic() >= self._gauge.next_at:
             broken = self._gauge.look()
-            if broken:  # no grace: meanwhile the machine would suffer from it
+            if broken:  # no grace period, to protect the host
                 self._break_limit(broken, 0.0)
         limit_at = self._limit_at()
         if limit_at is not None and boottime() >= limit_at:
@@ -311,7 +312,7 @@ class Shim:
                 self._ended = boottime()
 
     def _wait_seconds(self) -> float:
-        """Return how long there is nothing to do; a machine that slept meanwhile looks soon after."""
+        """Return the poll timeout. Periodic checks bound the delay after a host suspend."""
         if self._ending is not None and not self._ending.is_over:
             return self._ending.next_step_at - time.monotonic()
         if self._ended is not None:
@@ -370,7 +371,7 @@ class Shim:
                 self._explain_end()
 
     def _explain_end(self) -> None:
-        """Name the limit that the kernel had to hold, also if only a child felt it; end the rest."""
+        """Kill the tree if the kernel enforced a limit, even if only a child process hit it."""
         broken = self._gauge.ask() if self._ending is None else ""
         if broken:
             self._begin_ending(broken, 0.0)
@@ -381,7 +382,7 @@ class Shim:
         return find_processes(self._marks, roots=(os.getpid(),), group=self._group)
 
     def _first(self) -> int:
-        """Return the script's first process until it was collected: so long its pid is its own."""
+        """Return the script's main PID, or 0 once it is reaped and the PID may be reused."""
         return self._main if self._status is None else 0
 
     def _begin_ending(self, outcome: str, grace_seconds: float) -> None:
@@ -394,10 +395,10 @@ class Shim:
         self._ending = Ending(self._find, grace_seconds, self._group, self._first)
 
     def _milliseconds(self, at: float) -> int:
-        """Since 1970, for a time of `boottime`: a clock correction bends no duration."""
+        """Convert `boottime` to Unix milliseconds, so that clock changes do not skew durations."""
         return self._started_ms + int((at - self._started) * 1000)
 
-    # The end
+    # Result
 
     def _write_result(self) -> None:
         self._note_leftovers()
@@ -435,7 +436,7 @@ class Shim:
             self._group.remove()
 
     def _record_outputs(self) -> bool:
-        """Write the outputs if the log does not have them unchanged; returns False if that fails."""
+        """Write the outputs unless the log has them unchanged. Return False on failure."""
         recorder, is_log_complete = self._capture.recorder, not self._capture.dropped_bytes
         record = recorder.record(is_log_complete=is_log_complete) if recorder else None
         if record is None:
@@ -444,15 +445,15 @@ class Shim:
             rundir.write_json(".", rundir.OUTPUTS, record)
         except OSError:
             return False
-        return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk cuts it short
+        return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk truncates the file
 
     def _processor_seconds(self) -> float:
-        """Return what the tree used: by its group, or as far as its processes were collected."""
+        """Return the tree's CPU time from its cgroup, or else from the reaped processes."""
         counted = self._group.cpu_seconds() if self._group is not None else None
         return self._cpu_seconds if counted is None else max(counted, self._cpu_seconds)
 
     def _peak_bytes(self) -> int:
-        """Return the most in use: of one process as the kernel counts, of all when looked at."""
+        """Return the larger of the kernel's per-process peak RSS and the sampled tree peak."""
         return max(self._max_rss_bytes, self._gauge.peak_bytes)
 
     def _note_leftovers(self) -> None:

@@ -1,9 +1,10 @@
-"""The last bytes of an output of unknown length, kept in two files that take turns.
+"""Buffer for the end of a log of unknown length, in two alternating files.
 
-Imported by the shim: standard library and `croncord.protocol.log_frames` only.
+The shim imports this module, so it uses only the standard library and
+`croncord.protocol.log_frames`.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# Paths are strings because importing pathlib would cost memory in every shim.
 # ruff: noqa: PTH108
 
 import os
@@ -16,10 +17,10 @@ _PIECE_BYTES: Final = 256 * 1024
 
 
 class Tail:
-    """Keeps frames that together hold at least the last `size` bytes of payload, if there are any.
+    """Keeps the frames that contain the last `size` bytes of payload.
 
-    The files lose their names at once, so nothing is left behind whatever happens; they are made
-    when the first frame comes, because most outputs never need them.
+    The files are unlinked immediately, so a crash leaves nothing behind. They are created on the
+    first frame, because most logs never need them.
     """
 
     def __init__(self, size: int) -> None:
@@ -30,7 +31,7 @@ class Tail:
         self._let_go_bytes = 0
 
     def push(self, frame: bytes) -> None:
-        """Add a frame. Raises OSError and keeps what it held when the disk cannot take it."""
+        """Add a frame. If the write fails, raises OSError and keeps the earlier frames."""
         if not self._files:
             self._files = [_nameless(".tail-a"), _nameless(".tail-b")]
         if self._held[1] >= self._size:
@@ -51,7 +52,7 @@ class Tail:
 
     @property
     def cut_bytes(self) -> int:
-        """How many of the bytes it was given come before the last ones."""
+        """Number of payload bytes dropped before the tail."""
         return self._let_go_bytes + self._surplus_bytes
 
     @property
@@ -59,7 +60,7 @@ class Tail:
         return max(0, sum(self._held) - self._size)
 
     def frames(self) -> Iterator[bytes]:
-        """Yield frames that hold exactly the last bytes."""
+        """Yield frames that contain exactly the tail."""
         skip = self._surplus_bytes
         for frame in self._read():
             if skip >= len(frame.payload):

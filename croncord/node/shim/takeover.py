@@ -1,7 +1,7 @@
-"""What a compiled shim becomes when there is more to do than it can: the same process, now in Python.
+"""Entry point of the Python shim when the compiled shim hands over to it.
 
-It is started by exec with its code from an open file, so an upgrade meanwhile changes nothing, and
-neither does the removal of the program.
+The compiled shim execs it for work that it cannot do itself. The code comes from an already open
+file, so upgrading or uninstalling CronCord in the meantime has no effect.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ from croncord.node.shim.supervisor import Files, Shim, redirect_descriptors, tak
 
 
 def main() -> None:
-    """Go on with what the first argument says."""
+    """Resume from the JSON state in the first argument."""
     begun: dict[str, Any] = json.loads(sys.argv[1])
     signal.signal(signal.SIGCHLD, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
@@ -41,5 +41,5 @@ def _tell_ready(begun: dict[str, Any]) -> None:
     with socket.socket(fileno=begun["daemon"]) as daemon:
         try:
             daemon.send(json.dumps(message).encode())
-        except ConnectionError:  # it is gone, and will find the directory
+        except ConnectionError:  # the daemon is gone, and finds the run directory after its restart
             return

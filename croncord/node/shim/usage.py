@@ -1,12 +1,12 @@
-"""What a tree of processes uses, looked up now and then, and held against the run's limits.
+"""Samples the resource usage of a process tree and checks it against the run's limits.
 
-The sum over the tree is what counts, not a single process: a limit on the address space of each
-(`RLIMIT_AS`) would end programs that only reserve it, and could not be told as the reason.
+Limits apply to the whole tree. A per-process address space limit (`RLIMIT_AS`) would break programs
+that only reserve memory, and could not be reported as the cause.
 
-Imported by the shim: standard library only.
+The shim imports this module, so it uses only the standard library.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# Paths are strings because importing pathlib would cost memory in every shim.
 # ruff: noqa: PTH123, PTH208
 
 import os
@@ -18,42 +18,42 @@ from croncord.node.shim.cgroup import Cgroup
 from croncord.node.shim.kill import below, look
 
 LIMIT_LOOK_SECONDS: Final = 0.1
-"""How often a tree with limits is looked at."""
+"""Sampling interval for a run with limits."""
 FIRST_LOOK_SECONDS: Final = 0.25
 LONGEST_PAUSE_SECONDS: Final = 10.0
-"""A tree without limits is looked at ever less often, down to this."""
+"""For a run without limits, the sampling interval grows up to this value."""
 
-_COST_FACTOR = 20  # at most a twentieth of the time is spent looking
+_COST_FACTOR = 20  # sampling takes at most 5% of the time
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
 class Usage(NamedTuple):
-    """What a tree used at one moment."""
+    """One sample of a process tree's resource usage."""
 
     threads: int
     """Each process has at least one."""
     resident_bytes: int
-    """Sum of what is resident of each process; a page that two share counts twice."""
+    """Sum of the RSS of all processes. Shared pages count once per process."""
 
 
 def measure(root: int) -> Usage:
-    """Return what the living descendants of a process use; it is not one of them."""
+    """Return the usage of the live descendants of `root`, excluding `root` itself."""
     found = list(below([root]))
     threads = sum(process.threads for process in found)
     return Usage(threads, sum(_resident_bytes(process.pid) for process in found))
 
 
 def proportional_bytes(root: int) -> int:
-    """Return the memory of the living descendants, a shared page divided by those who share it.
+    """Return the proportional set size (PSS) of the live descendants of `root`.
 
-    Dearer than `measure`: the kernel walks the page tables.
+    This is slower than `measure`, because the kernel walks the page tables.
     """
     return sum(_proportional_bytes(process.pid) for process in below([root]))
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
-    """Return the processor time that living processes have used so far."""
+    """Return the CPU time that these live processes have used so far."""
     return sum(_cpu_ticks(pid) for pid in pids) / _TICKS_PER_SECOND
 
 
@@ -66,7 +66,7 @@ def threads_of_user(uid: int) -> int:
         try:
             with open(f"/proc/{name}/status", "rb") as file:
                 fields = dict(line.split(b":", 1) for line in file if b":" in line)
-        except OSError:  # gone meanwhile
+        except OSError:  # the process has exited
             continue
         if int(fields[b"Uid"].split()[0]) == uid:
             count += int(fields.get(b"Threads", b"1"))
@@ -74,10 +74,10 @@ def threads_of_user(uid: int) -> int:
 
 
 class Gauge:
-    """Looks at the tree below this process; says which limit it broke.
+    """Monitors the descendants of this process and reports which limit they exceeded.
 
-    Times are those of `time.monotonic`. Limits are None where there is none. Those that the kernel
-    holds for the run's group are only asked for: whether it had to.
+    Times come from `time.monotonic`, and None means no limit. For limits that the run's cgroup
+    enforces, it only checks whether the kernel had to intervene.
     """
 
     def __init__(
@@ -92,12 +92,12 @@ class Gauge:
             LIMIT_LOOK_SECONDS if self._has_limits else FIRST_LOOK_SECONDS
         )
         self.peak_bytes = 0
-        """The most that was seen resident at one moment."""
+        """Highest sampled RSS of the tree."""
         self.detail = ""
-        """A sentence about the limit that was broken."""
+        """Message about the exceeded limit."""
 
     def look(self) -> str:
-        """Look; returns `limit_memory`, `limit_processes` or nothing."""
+        """Take a sample and return `limit_memory`, `limit_processes` or ""."""
         begun = time.monotonic()
         usage = measure(os.getpid())
         self.peak_bytes = max(self.peak_bytes, usage.resident_bytes)
@@ -110,7 +110,7 @@ class Gauge:
         return broken
 
     def ask(self) -> str:
-        """Ask the kernel which limit it had to hold; costs nothing for a run without limits."""
+        """Return the limit that the kernel enforced, or "". Does no I/O if there are no limits."""
         if self._group is None or not self._has_limits:
             return ""
         has_memory, has_processes = self._memory_bytes is not None, self._processes is not None
@@ -147,7 +147,7 @@ def _resident_bytes(pid: int) -> int:
     try:
         with open(f"/proc/{pid}/statm", "rb") as file:
             return int(file.read().split()[1]) * _PAGE_BYTES
-    except (OSError, IndexError):  # gone meanwhile
+    except (OSError, IndexError):  # the process has exited
         return 0
 
 
@@ -157,7 +157,7 @@ def _proportional_bytes(pid: int) -> int:
             for line in file:
                 if line.startswith(b"Pss:"):
                     return int(line.split()[1]) * 1024
-    except OSError:  # it changed its user, is gone, or Linux is older than 4.14
+    except OSError:  # the process changed user or exited, or Linux is older than 4.14
         return _resident_bytes(pid)
     return 0
 
@@ -168,7 +168,7 @@ def _cpu_ticks(pid: int) -> int:
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
             line = file.read()
-    except OSError:  # gone meanwhile
+    except OSError:  # the process has exited
         return 0
     fields = line[line.rindex(b")") + 2 :].split()
     return int(fields[11]) + int(fields[12])

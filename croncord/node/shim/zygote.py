@@ -1,22 +1,22 @@
-"""The process that shims are forked from: small, single-threaded, with everything imported.
+"""The zygote: a small, single-threaded, preloaded process from which shims are forked.
 
-The daemon starts it with one end of a socket pair and sends wishes; the zygote forks a shim for
-each. It lives exactly as long as the other end of that socket: when the daemon is gone, so is
-the zygote, while its shims go on. A daemon that comes back starts a fresh one, so a zygote is
-never older than the program that uses it.
+The daemon starts it with one end of a socket pair, and it forks one shim per request. It exits when
+the daemon's end closes, while its shims keep running. A restarted daemon starts a new zygote, so
+both always run the same release.
 
-    to the zygote    a request: the wish's number, a directory, the control group to be born in or
-                     nothing, each ended by a zero byte
-    from the zygote  JSON {"event": "ready" | "failed" | "gone", "wish", "detail", "meta"}
+- Request: the request number, a run directory and a cgroup (may be empty), each terminated by a NUL
+  byte.
+- Response: JSON with the keys "event" ("ready", "failed" or "gone"), "wish" (the request number),
+  "detail" and "meta".
 
-`ready` is sent by the shim itself, when its script runs or its result says why not; `meta` is then
-what the shim wrote into that file.
+The shim itself sends "ready" when its script is running or its start failure is recorded. "meta" is
+then the content of its `meta` file.
 
-Why not fork in the daemon: a fork copies its page tables (20 ms at 500 MB against 1 ms here), and
-the daemon has threads and open LMDB environments, which must not be forked.
+The daemon does not fork shims itself, because copying its page tables is slow (20 ms at 500 MB, 1
+ms here), and because its threads and open LMDB environments are not fork-safe.
 """
 
-# Plain paths: this is loaded for every shim, where pathlib costs memory and buys nothing.
+# Paths are strings because importing pathlib would cost memory in every shim.
 # ruff: noqa: PTH100, PTH118
 
 import contextlib
@@ -30,7 +30,7 @@ import socket
 import sys
 from typing import Any, Final
 
-if not __package__:  # run by path: then only the standard library is in sight
+if not __package__:  # run as a script, so the package is not on sys.path
     sys.path.append(os.path.abspath(os.path.join(__file__, "../../../..")))
 
 from croncord.node.shim.cgroup import make_group
@@ -43,14 +43,14 @@ MESSAGE_BYTES: Final = 16 * 1024
 
 
 class Zygote:
-    """Forks a shim for every request it is sent."""
+    """Forks one shim per request."""
 
     def __init__(self, daemon: socket.socket) -> None:
         self._daemon = daemon
         self._children: dict[int, str] = {}
 
     def serve(self) -> None:
-        """Serve until the daemon's end is closed."""
+        """Serve requests until the daemon closes the socket."""
         woken, wake = os.pipe()
         for end in (woken, wake):
             os.set_blocking(end, False)
@@ -71,7 +71,7 @@ class Zygote:
     def _serve_one(self) -> bool:
         try:
             request = self._daemon.recv(MESSAGE_BYTES).decode(errors="surrogateescape")
-        except ConnectionError:  # the daemon died without reading the last word
+        except ConnectionError:  # the daemon died without reading the last message
             request = ""
         if not request:
             return False
@@ -89,16 +89,17 @@ class Zygote:
         return True
 
     def _leave(self, wish: str, directory: str, *, is_inside: bool) -> None:
-        """In the forked child: never come back."""
+        """Become a shim in the forked child. Never returns."""
         signal.set_wakeup_fd(-1)
         try:
-            # Keep the socket for the word that all is ready, close what else the zygote holds.
+            # Keep the socket for the ready message, and close the zygote's other descriptors.
             os.dup2(self._daemon.fileno(), 3, inheritable=False)
             close_from(4)
             self._daemon.detach()
             self._daemon = socket.socket(fileno=3)
             become_shim(directory, functools.partial(self._tell_last, wish), is_inside=is_inside)
-        # The zygote's loop must not run twice; the trace is for whoever reads `trouble`.
+        # The child must never return to the zygote's loop. The traceback goes to the shim's error
+        # file.
         except BaseException:  # noqa: BLE001
             sys.excepthook(*sys.exc_info())
         finally:
@@ -117,27 +118,27 @@ class Zygote:
         self, event: str, wish: str, detail: str = "", meta: dict[str, Any] | None = None
     ) -> None:
         message = {"event": event, "wish": wish, "detail": detail, "meta": meta}
-        with contextlib.suppress(ConnectionError):  # the daemon is gone; the next recv says so
+        with contextlib.suppress(ConnectionError):  # the daemon is gone; the next recv detects it
             self._daemon.send(json.dumps(message).encode())
 
 
 def _fork(group: str) -> tuple[int, bool]:
-    """Return the pid as `os.fork` does, and whether the child is in that control group."""
+    """Fork, and return the PID and whether the child was created in the cgroup."""
     if group:
-        with contextlib.suppress(OSError):  # not to be had here: its script is brought in later
+        with contextlib.suppress(OSError):  # unavailable; the script joins the cgroup later
             make_group(group)
             return fork_into(group), True
     return os.fork(), False
 
 
 def main() -> None:
-    """Serve on the descriptor named by the first argument."""
-    # Whoever started the daemon may have had some ignored: no script is to inherit that.
+    """Serve on the file descriptor given as the first argument."""
+    # The daemon may have inherited ignored signals, which scripts must not inherit in turn.
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
-        with contextlib.suppress(OSError):  # the C library keeps two for itself
+        with contextlib.suppress(OSError):  # the C library reserves two signals
             signal.signal(number, signal.SIG_IGN if number in IGNORED else signal.SIG_DFL)
-    boot_id()  # once, not in every shim
-    # Objects that exist now are shared with every shim as long as nobody touches them.
+    boot_id()  # cache it for all shims
+    # Freeze existing objects so that their pages stay shared with every shim (copy-on-write).
     gc.collect()
     gc.freeze()
     Zygote(socket.socket(fileno=int(sys.argv[1]))).serve()

@@ -1,7 +1,7 @@
-"""Keeps a worker connected to some member, through which it has its orders and is heard.
+"""A worker's session with a cluster member, for receiving assignments and reporting.
 
-For the agent this is the agreed state: see `croncord.state.port`. While no member answers it stands
-still, scripts go on, and what was claimed starts; the agent repeats what could not be said.
+To the agent, this is the replicated state. While no member responds, that state does not change:
+scripts keep running, claimed runs start, and the agent retries its proposals.
 """
 
 import asyncio
@@ -45,13 +45,13 @@ from croncord.state.worker_orders import state_of
 
 PERIOD_SECONDS: Final = 1.0
 REPORT_SECONDS: Final = 2.5
-"""A member that does not take a report within that time is given up: the worker is to be heard again
-before it is taken for down. So is one that has no leader for so long."""
+"""Timeout for a report, short enough to switch members before the worker is marked as down. A
+member that has no leader for this long is also dropped."""
 PATIENCE_SECONDS_MAX: Final = 60.0
-"""When no member has a leader, each is stayed with for longer than the one before, up to this."""
+"""While no member has a leader, the time spent on each one doubles, up to this limit."""
 RETRY_SECONDS: Final = 1.0
 CONNECTION_SECONDS: Final = 5.0
-"""So long whoever has something to say waits for a connection."""
+"""How long a request waits for a connection."""
 KEY_CHECK_SECONDS: Final = 3600.0
 """How often the worker asks whether its key is due for rotation."""
 KEY_RETRY_SECONDS: Final = 5.0
@@ -63,12 +63,12 @@ T = TypeVar("T")
 
 
 def _is_refusal(error: CronCordError) -> bool:
-    """Whether something answers at a member's URL, and it and this worker do not accept each other."""
+    """Check whether the member is reachable but it or this worker rejects the other."""
     return not isinstance(error, Unreachable) or isinstance(error.__cause__, ssl.SSLError)
 
 
 class Attachment:
-    """Implements `croncord.state.port.AgreedState` over one connection at a time."""
+    """Implements `AgreedState` over one connection at a time."""
 
     def __init__(
         self,
@@ -82,10 +82,10 @@ class Attachment:
         on_members: Callable[[Mapping[str, str]], None],
         on_dismissed: Callable[[Dismissed], None],
     ) -> None:
-        """`urls` are addresses of members; `tls` tells what an address is called with.
+        """`urls` are the members' URLs; `tls` returns the TLS context for a URL.
 
-        `in_hand` returns the attempts that this worker takes care of. `on_members` gets the members'
-        addresses by name when they change, `on_dismissed` is called when this worker was removed.
+        `in_hand` returns the attempts that this worker tracks. `on_members` receives the members'
+        URLs by name when they change. `on_dismissed` is called when this worker is removed.
         """
         self._name, self._disk = greeting.name, greeting.disk
         self._greeting = greeting
@@ -99,34 +99,34 @@ class Attachment:
         self._state = ClusterState()
         self._before: dict[str, Run] = {}
         self.members: dict[str, str] = {}
-        """Web addresses of the nodes that keep outputs, by name."""
+        """URLs of the nodes that store logs, by name."""
         self.member = ""
-        """The member that sent the last orders."""
+        """The member that sent the latest assignments."""
         self.unreachable: set[str] = set()
         """URLs whose last connection attempt failed. They are tried last."""
         self.refusal = ""
-        """Why the cluster refuses this worker, while it does."""
+        """Why the cluster currently rejects this worker, if it does."""
         self.link: MemberLink | None = None
-        """The connection to the member that it has its orders from."""
+        """The connection to the member that sends its assignments."""
         self._connected = asyncio.Event()
         self._listeners: list[Callable[..., None]] = []
         self._offsets: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
-        """How long an answer took, and how far ahead this machine's clock was by it."""
+        """Round-trip times, each with the measured clock offset in milliseconds."""
         self._logged: dict[str, str] = {}
         """The last warning about each URL since this worker was last connected."""
         self._patience_seconds = REPORT_SECONDS
         self._left = ""
-        """The member that it was connected to last."""
+        """The URL of the previous connection."""
 
-    # The agreed state
+    # Replicated state
 
     @property
     def state(self) -> ClusterState:
-        """What this worker knows of it."""
+        """This worker's partial view of the replicated state."""
         return self._state
 
     def status(self) -> ReplicaStatus:
-        """Return what a machine without a vote can say."""
+        """Return a minimal status, since a worker is not in the Raft group."""
         return ReplicaStatus(
             name=self._name,
             role="observer",
@@ -148,22 +148,22 @@ class Attachment:
         timeout_seconds: float = 5.0,  # noqa: ARG002  # the member has its own
         request_id: bytes | None = None,  # noqa: ARG002  # what a worker says may be repeated
     ) -> Outcome:
-        """Have the member propose it; orders that follow from it have come when this returns."""
+        """Propose through the member. The resulting assignments arrive before this returns."""
         decided = await self._ask(Propose(command=encode_command(command)), Decided)
         refusal = Refusal(decided.code, decided.message) if decided.code else None
         return Outcome(refusal=refusal)
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:  # noqa: ARG002  # likewise
-        """Return when all orders that were agreed before now have come."""
+        """Wait until all assignments committed so far have arrived."""
         await self._ask(CatchUp(), type(None))
 
     def subscribe(self, listener: Callable[..., None]) -> Callable[[], None]:
-        """Call the listener when orders have come; returns how to stop that."""
+        """Call `listener` when assignments arrive. Return an unsubscribe function."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     async def _ask(self, question: Question, kind: type[T]) -> T:
-        """Ask the member; while there is none, wait a little for one."""
+        """Send a request to the member, waiting briefly for a connection if there is none."""
         with suppress(TimeoutError):
             async with asyncio.timeout(CONNECTION_SECONDS):
                 await self._connected.wait()
@@ -172,17 +172,17 @@ class Attachment:
         return await self.link.ask(question, kind)
 
     def ended_run(self, run_id: str) -> Run | None:
-        """Return the row of a run after which one of this worker's runs."""
+        """Return the record of an upstream run of one of this worker's runs."""
         return self._before.get(run_id)
 
     def ahead_of_leader_ms(self) -> int:
-        """Return how much this machine's clock is ahead of the leader's time, as last measured."""
+        """Return how far this host's clock is ahead of the leader's, as last measured."""
         return min(self._offsets)[1] if self._offsets else 0
 
-    # Staying connected
+    # Connection management
 
     async def run(self, measure: Callable[[int, int], Vitals]) -> None:
-        """Stay connected for ever, telling every second how the machine is; cancel to stop."""
+        """Stay connected and report vitals every second, until cancelled."""
         try:
             while True:
                 if await self._attach():
@@ -194,9 +194,9 @@ class Attachment:
                 await self.link.close()
 
     def _in_turn(self) -> list[str]:
-        """Return the members in an order of this worker's own, so that they share the workers.
+        """Return the members' URLs in a per-worker order, which spreads workers over members.
 
-        The one that it left comes last: it may be down, and a connection to it be waited for.
+        Unreachable members and the previous one come last, because connecting to them may time out.
         """
 
         def place(url: str) -> bytes:
@@ -224,7 +224,7 @@ class Attachment:
                     )
                 if _is_refusal(error):
                     refusal = error.message
-                if isinstance(error, DuplicateNode):  # the others would say the same
+                if isinstance(error, DuplicateNode):  # the other members would reject it too
                     break
             else:
                 self._credentials.note_accepted()
@@ -236,7 +236,7 @@ class Attachment:
         return self.link is not None
 
     async def connect_for_outputs(self, url: str) -> MemberLink:
-        """Open a further connection, over which no orders come. Raises CronCordError."""
+        """Open an extra connection that receives no assignments. Raises CronCordError."""
         greeting = msgspec.structs.replace(self._greeting, wants_orders=False)
         return await self._connect(url, greeting, lambda _: None)
 
@@ -262,7 +262,7 @@ class Attachment:
         return link
 
     async def _report(self, measure: Callable[[int, int], Vitals]) -> None:
-        """Report as long as the connection lasts, and a leader hears of it."""
+        """Send reports while the connection lasts and they reach a leader."""
         link = self.link
         assert link is not None, "it was opened"
         credential = self._credentials.secret

@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 
 class WorkerCredentials:
-    """Prefers the worker's own key. The cluster secret serves until the cluster has issued one."""
+    """Prefers the worker's own key, and uses the cluster secret until a key is issued."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class WorkerCredentials:
         store_key: Callable[[OwnKey], None],
         delete_secret: Callable[[], bool],
     ) -> None:
-        """`delete_secret` returns whether the cluster secret is gone; a configured file stays."""
+        """`delete_secret` returns whether it deleted the secret. It keeps a configured file."""
         self.key = key
         self.cluster_secret = cluster_secret
         self.session_key = secrets.token_bytes(KEY_BYTES)
@@ -45,7 +45,7 @@ class WorkerCredentials:
         return secret
 
     def claim(self, greeting: Attach) -> KeyClaim | None:
-        """Return what tells a member which key to check a connection with."""
+        """Return the claim that identifies which key a member must verify the connection with."""
         if self.key is None:
             return None
         return KeyClaim(greeting.name, self.key.id, greeting.disk, greeting.instance)
@@ -64,7 +64,7 @@ class WorkerCredentials:
         )
 
     def replace_key(self, received: OwnKey) -> None:
-        """Store the next key, which arrives masked with the present credential. Raises OSError."""
+        """Store the next key, which arrives masked with the current credential. Raises OSError."""
         key = OwnKey(id=received.id, key=masked(received.key, self.secret, received.id))
         self._store_key(key)
         self.key = key

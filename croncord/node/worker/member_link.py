@@ -1,7 +1,7 @@
-"""A worker's connection to a member: one request over HTTP that both sides go on speaking in.
+"""A worker's connection to a member: one long-lived, bidirectional HTTP request.
 
-See `croncord.protocol.worker`; the other end is `croncord.web.worker_routes`. Plain streams do, and spare
-each worker the 10 MiB that an HTTP library takes.
+See `croncord.protocol.worker`; the other end is `croncord.web.worker_routes`. It uses plain asyncio
+streams, which saves each worker the 10 MiB that an HTTP library needs.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ from croncord.tls import UNTRUSTED_CODES
 
 CONNECT_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 20.0
-"""Without an answer for so long the connection is given up."""
+"""Response timeout, after which the connection is closed."""
 _PORTS: Final = {"http": 80, "https": 443}
 _REFUSAL_BYTES: Final = 2000
 
@@ -52,7 +52,7 @@ T = TypeVar("T")
 
 
 class MemberLink:
-    """An open connection; `connect` makes one."""
+    """An open connection, created by `connect`."""
 
     def __init__(
         self,
@@ -75,9 +75,10 @@ class MemberLink:
         self._listening = asyncio.create_task(self._listen(on_told))
 
     async def ask(self, question: Question, kind: type[T], *, seconds: float = ANSWER_SECONDS) -> T:
-        """Return the answer. Raises what the member raised, Unreachable, OutcomeUnknown.
+        """Send a request and return the response.
 
-        Who does not answer in time is given up: what was asked may yet be done.
+        Raises the member's error, Unreachable or OutcomeUnknown. A timeout closes the connection,
+        and the request may still take effect.
         """
         if self.is_closed:
             raise Unreachable(f"not connected to {self.url}")
@@ -89,7 +90,7 @@ class MemberLink:
                 self._writer.write(b"%x\r\n%b\r\n" % (len(body), body))
                 await self._writer.drain()
                 answer = await waiting
-        except OSError as error:  # a TimeoutError too
+        except OSError as error:  # includes TimeoutError
             self._is_given_up = True
             self._listening.cancel()
             raise OutcomeUnknown(f"{self.url} is not responding: {os_error_text(error)}") from error
@@ -100,21 +101,19 @@ class MemberLink:
         return msgspec.msgpack.decode(answer.value, type=kind)
 
     def in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        """Do something as long as the connection lasts."""
+        """Run `work` until the connection ends."""
         task = asyncio.create_task(work)
         self._listening.add_done_callback(lambda _: task.cancel())
 
     @property
     def is_closed(self) -> bool:
-        """Whether nothing can be asked any more."""
         return self._is_given_up or self._listening.done()
 
     async def closed_within(self, seconds: float) -> None:
-        """Wait for so long, or until the connection ends."""
+        """Wait until the connection ends, for at most `seconds`."""
         await asyncio.wait([self._listening], timeout=max(0.0, seconds))
 
     async def close(self) -> None:
-        """End it."""
         self._listening.cancel()
         await asyncio.wait([self._listening])
 
@@ -142,7 +141,7 @@ class MemberLink:
 
 
 class Route(NamedTuple):
-    """How to reach a member."""
+    """A member's URL and TLS settings."""
 
     url: str
     tls: ssl.SSLContext | None = None
@@ -159,10 +158,10 @@ async def connect(
     now_ms: int,
     on_told: Callable[[Told], None],
 ) -> MemberLink:
-    """Connect to a member and identify this worker. `on_told` gets what it sends unasked.
+    """Connect to a member and authenticate. `on_told` receives unsolicited messages.
 
-    `secret` is the worker key that `claim` names, or else the cluster secret.
-    Raises CronCordError: Unreachable, Revoked, or what the member refuses the worker with.
+    `secret` is the worker key that `claim` names, or else the cluster secret. Raises CronCordError:
+    Unreachable, Revoked, or the error with which the member rejects the worker.
     """
     url, nonce = route.url, secrets.token_urlsafe(16)
     headers = PeerSigner(secret).headers(
@@ -219,7 +218,7 @@ async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWrite
 
 
 def _request_head(url: str, signed: Mapping[str, str]) -> bytes:
-    """Return the head of the request; its body goes on as long as the connection."""
+    """Return the request head. The chunked body lasts as long as the connection."""
     headers = {"Host": urlsplit(url).netloc, "Transfer-Encoding": "chunked", **signed}
     lines = [f"POST /{PATH} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
     return "\r\n".join((*lines, "", "")).encode()
@@ -252,14 +251,14 @@ class _Problem(msgspec.Struct):
 
 
 class _Chunks:
-    """The body of an answer that comes in chunks (RFC 9112, 7.1)."""
+    """Reader for a chunked response body (RFC 9112, 7.1)."""
 
     def __init__(self, reader: asyncio.StreamReader) -> None:
         self._reader = reader
         self._held = bytearray()
 
     async def read(self, size: int) -> bytes:
-        """Return just so many bytes. Raises EOFError at the end."""
+        """Return exactly `size` bytes. Raises EOFError at the end."""
         while len(self._held) < size:
             length = int((await self._reader.readline()).strip() or b"0", 16)
             if not length:

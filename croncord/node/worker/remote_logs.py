@@ -1,8 +1,8 @@
-"""Where a worker's scripts print to: the stores of the members, over connections to them.
+"""Streams a worker's run logs to the log stores of cluster members.
 
-The leader names the nodes that keep a run's output. The first that answers takes it and the others copy it
-from there. A worker keeps no output but what its shims have written down until the result is agreed,
-which is all of it: so another member can take over at any time.
+The leader chooses the nodes that store a run's log. The first one that responds receives it, and
+the others copy it from there. A worker stores no logs itself, but its shims spool the whole log
+until the result is committed, so another member can take over at any time.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ from croncord.protocol.worker import (
 
 RETRY_SECONDS: Final = 1.0
 KEEP_SECONDS: Final = 5.0
-"""A connection that is quiet is used so often, so that both ends notice when it is gone."""
+"""Keepalive interval, so that both ends detect a lost idle connection."""
 
 log = logging.getLogger(__name__)
 
@@ -38,41 +38,44 @@ T = TypeVar("T")
 
 
 class _Feed:
-    """An output that is being handed over."""
+    """State of one log upload."""
 
     def __init__(self, started_at: datetime) -> None:
         self.started_at = started_at
         self.link: MemberLink | None = None
         self.end = 0
-        """So much of it the member has."""
+        """Number of bytes that the member has stored."""
 
 
 class OutputsAtMembers:
-    """Implements `croncord.protocol.ports.ScriptOutputs`. Waits as long as no member answers."""
+    """Implements `croncord.protocol.ports.ScriptOutputs`. Calls block until a member responds."""
 
     def __init__(self, attachment: Attachment) -> None:
         self._attachment = attachment
         self._feeds: dict[LogKey, _Feed] = {}
         self._links: dict[str, MemberLink] = {}
-        """Connections for outputs only, by address."""
+        """Dedicated log connections, by URL."""
         self._connecting = asyncio.Lock()
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
-        """Begin or continue an output at a member; returns where to go on."""
+        """Start or resume a log on a member, and return the offset to continue from."""
         feed = self._feeds.setdefault(key, _Feed(started_at))
         feed.end = 0
         await self._begin(key, feed)
         return feed.end
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
-        """Add framed bytes. Raises OutputBehind when another member takes it now and lacks some."""
+        """Append framed bytes.
+
+        Raises OutputBehind after a failover to a member that lacks earlier bytes.
+        """
         feed = self._feeds[key]
         question = AppendOutput(key=key, offset=offset, frames=frames)
         feed.end = await self._ask(key, feed, question, int)
         return feed.end
 
     async def close(self, key: LogKey) -> LogInfo:
-        """Seal it there. Raises OutputBehind likewise."""
+        """Finalize the log on the member. Raises OutputBehind, like `append`."""
         feed = self._feeds[key]
         info = await self._ask(key, feed, CloseOutput(key=key), LogInfo)
         del self._feeds[key]
@@ -80,7 +83,7 @@ class OutputsAtMembers:
         return info
 
     async def delete(self, keys: Sequence[LogKey]) -> None:
-        """Forget outputs that were just handed over."""
+        """Delete logs that were just uploaded."""
         if self._attachment.link is not None:
             await self._attachment.link.ask(DeleteOutput(keys=tuple(keys)), type(None))
 
@@ -93,7 +96,7 @@ class OutputsAtMembers:
         stream: Literal["stdout", "stderr"] | None = None,
         follow: bool = False,  # noqa: ARG002  # of runs that have ended
     ) -> AsyncIterator[LogChunk]:
-        """Yield what another run left, from wherever it lies."""
+        """Yield the log of another run from any member that stores it."""
         while True:
             link = self._attachment.link
             if link is None:
@@ -108,7 +111,7 @@ class OutputsAtMembers:
                 return
 
     async def stop(self) -> None:
-        """Close all connections of its own."""
+        """Close the dedicated log connections."""
         for link in self._links.values():
             await link.close()
         self._links.clear()
@@ -125,13 +128,13 @@ class OutputsAtMembers:
                 return await feed.link.ask(question, kind)
             except CronCordError as error:
                 if not feed.link.is_closed:
-                    raise  # the store refuses
+                    raise  # the store rejected the request
                 log.info(
                     "sending the logs of run %s to another member: %s", key.run_id, error.message
                 )
 
     async def _begin(self, key: LogKey, feed: _Feed) -> None:
-        """Find a member that takes it, however long that lasts. Raises Forbidden."""
+        """Retry until a member accepts the log. Raises Forbidden."""
         question = OpenOutput(key=key, started_at=feed.started_at)
         while True:
             for url in self._homes(key):
@@ -148,7 +151,7 @@ class OutputsAtMembers:
             await asyncio.sleep(RETRY_SECONDS)
 
     def _homes(self, key: LogKey) -> list[str]:
-        """Return the addresses of those that are to keep it, then of all others."""
+        """Return the URLs of the log's replicas, then those of all other members."""
         state, members = self._attachment.state, self._attachment.members
         number = key.attempt - FILES_FROM if key.attempt >= FILES_FROM else key.attempt
         run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
@@ -159,7 +162,7 @@ class OutputsAtMembers:
         names = dict.fromkeys((*replicas, *members))
         urls = {name: members[name] for name in names if name in members}
         if (main := self._attachment.link) is not None:
-            urls[self._attachment.member] = main.url  # which may be that of a port forwarder
+            urls[self._attachment.member] = main.url  # may be the URL of a port forwarder
         return sorted(urls.values(), key=self._attachment.unreachable.__contains__)
 
     async def _link_to(self, url: str) -> MemberLink:

@@ -1,6 +1,7 @@
 """Re-encrypts secrets between the cluster secret and the session key of one worker process.
 
-A worker gets only what its own runs may use. Every other encrypted value is removed from its orders.
+A worker gets only the secrets that its own runs may use. All other encrypted values are removed
+from its orders.
 """
 
 from collections.abc import Sequence
@@ -34,7 +35,7 @@ class OrderSecrets:
         self._session = SecretVault(session_key)
 
     def for_worker(self, orders: Orders, state: ClusterState) -> Orders:
-        """Return the orders with the secrets of the worker's runs under its session key."""
+        """Return the orders with the secrets of the worker's runs encrypted with its session key."""
         own = [
             (run, job)
             for run in orders.runs
@@ -60,7 +61,7 @@ class OrderSecrets:
         )
 
     def from_worker(self, command: FinishRuns) -> FinishRuns:
-        """Return the results with their encrypted outputs under the cluster secret."""
+        """Return the results with their outputs re-encrypted with the cluster secret."""
         return replace(command, results=tuple(map(self._result, command.results)))
 
     def _run(self, run: Run, *, is_own: bool) -> Run:
@@ -78,7 +79,7 @@ class OrderSecrets:
         return replace(run, secrets=secrets, inherited=inherited)
 
     def _upstream(self, run: Run, readers: Sequence[Job]) -> Run:
-        """Return the result of an earlier run, with its outputs if these jobs follow it directly."""
+        """Return an upstream run's result, with outputs only if there are direct dependents."""
         messages = Messages()
         if readers:
             tags = [job.trusted_tags for job in readers]

@@ -1,7 +1,6 @@
-"""The Raft engine: pysyncobj 0.3.17 with overrides, each a class with its reason.
+"""The Raft engine: pysyncobj 0.3.17 with one mixin per override.
 
-`Engine` is the sum. The order matters where several classes handle the same step: the one named
-first is asked first.
+`Engine` combines the mixins. If several handle the same step, the one listed first runs first.
 """
 
 from croncord.raft.engine.digests import Digests
@@ -27,7 +26,7 @@ class Engine(
     Membership,
     Stalls,
 ):
-    """Everything together: what a node runs."""
+    """The complete Raft engine that a node runs."""
 
 
 __all__ = ["Engine"]

@@ -1,8 +1,8 @@
-"""The follower's side of replication: what may be appended, cut, acknowledged and committed.
+"""Follower side of log replication: append, truncate, acknowledge and commit.
 
-Scenarios s1 (commits what nobody vouched for), s4 (a resend cuts acknowledged entries) and s20
-(a divergent follower never catches up). The rules are those of figure 2 of the Raft paper, with
-the answer to a conflict naming the first index of the conflicting term (section 5.3).
+Fixes scenarios s1 (unverified entries are committed), s4 (a resend truncates acknowledged entries)
+and s20 (a divergent follower never catches up). It follows figure 2 of the Raft paper, and a
+conflict response gives the first index of the conflicting term (section 5.3).
 """
 
 from pysyncobj.node import Node
@@ -19,19 +19,17 @@ from croncord.raft.entrylog import Entry, plain
 
 
 class Append(PySyncObjBase):
-    """Cuts only at a real conflict, commits only what an append vouched for, acks after a sync."""
+    """Truncates only on a real conflict, commits only verified entries, and acks after a sync."""
 
     def prepare(self) -> None:
-        """Start without anything to acknowledge."""
         super().prepare()
         self._acks: list[tuple[Node, Message]] = []
         self._last_ack: Message = {}
         self._repeat_at = 0.0
         self._resume: int | None = None
-        """Where the leader should resume after a conflict, repeated until it did."""
+        """Index at which the leader should resume after a conflict. Repeated until it does."""
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take appends over from pysyncobj."""
         if message["type"] == "append_entries":
             if self._accept_leader(node, message):
                 self.on_append(node, message)
@@ -39,7 +37,7 @@ class Append(PySyncObjBase):
             super().on_message(node, message)
 
     def _accept_leader(self, node: Node, message: Message) -> bool:
-        """Follow the sender if its term allows it."""
+        """Accept the sender as leader unless its term is stale."""
         if message["term"] < self.term:
             self.send(node, self.answer())
             return False
@@ -62,7 +60,7 @@ class Append(PySyncObjBase):
         return True
 
     def answer(self, **fields: object) -> Message:
-        """Return an answer to a leader; without fields it says no more than that this node lives."""
+        """Build a response to the leader. Without fields, it only shows that this node is alive."""
         return {
             "type": "next_node_idx",
             "term": self.term,
@@ -83,7 +81,7 @@ class Append(PySyncObjBase):
         reset: bool = False,
         success: bool = False,
     ) -> None:
-        """Queue an answer, sent when everything it speaks of is on the disk."""
+        """Queue a response, to be sent after the entries that it covers are on disk."""
         answer = self.answer(
             next_node_idx=self.log.last_index + 1 if next_index is None else next_index,
             reset=reset,
@@ -93,10 +91,10 @@ class Append(PySyncObjBase):
         self._acks.append((node, answer))
 
     def send_acks(self) -> None:
-        """Send the queued answers; the log was synced just before.
+        """Send the queued responses. The log must have been synced first.
 
-        The news that entries are committed would get the answer that they got themselves a moment ago. That is
-        left out: should the first one be lost, the next heartbeat is answered.
+        A commit index update would get the same response as the append just before it, so that
+        duplicate is skipped. If the first response is lost, the next heartbeat gets one.
         """
         acks, self._acks = self._acks, []
         for node, answer in acks:
@@ -107,21 +105,21 @@ class Append(PySyncObjBase):
                 self.send(node, answer)
 
     def on_append(self, node: Node, message: Message) -> None:
-        """Handle an append or heartbeat of the current leader."""
+        """Handle an append or heartbeat from the current leader."""
         previous = message.get("prevLogIdx")
         if previous is None:
             self.ack(node, message)  # a bare heartbeat
             return
         first = self.log.first_index
         if previous > self.log.last_index:
-            # Behind a gap, or pipelined behind a conflict: repeat where to resume.
+            # After a gap, or pipelined after a conflict: repeat the resume index.
             resume = min(self._resume or self.log.last_index + 1, self.log.last_index + 1)
             self.ack(node, message, next_index=max(self.commit_index + 1, resume), reset=True)
             return
         entries = [plain(entry) for entry in message["entries"]]
         vouched = previous + len(entries)
         if previous < first:
-            # Behind our snapshot: committed here, nothing to compare.
+            # Covered by the snapshot, so already committed and not comparable.
             entries = [entry for entry in entries if entry[1] > first]
             vouched = max(vouched, first)
         elif self.log[previous - first][2] != message["prevLogTerm"]:
@@ -141,12 +139,12 @@ class Append(PySyncObjBase):
         floor = max(self.commit_index + 1, first)
         while index > floor and self.log[index - 1 - first][2] == term:
             index -= 1
-        # Later messages of a burst may conflict too, further up: the lowest answer must win.
+        # Later pipelined messages may conflict at higher indexes. The lowest index must win.
         self._resume = min(index, self._resume or index)
         self.ack(node, message, next_index=self._resume, reset=True)
 
     def _append(self, entries: list[Entry]) -> None:
-        """Skip what is here already, cut at a conflict, append the rest."""
+        """Skip existing entries, truncate at a conflict, and append the rest."""
         known = 0
         for _command, index, term in entries:
             mine = self.log.at(index)
@@ -177,7 +175,7 @@ class Append(PySyncObjBase):
         )
 
     def configure(self, command: bytes, *, reverse: bool = False) -> None:
-        """Let a membership entry take effect as soon as it is in the log."""
+        """Apply a membership entry as soon as it is in the log."""
         request = self.parse_change(command)
         if request is not None:
             self.do_change(request, reverse=reverse)

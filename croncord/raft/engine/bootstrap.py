@@ -1,17 +1,17 @@
-"""Nodes without a past: founding a group together, or joining one that exists.
+"""Bootstrap of nodes with an empty log: founding a new group or joining an existing one.
 
-Scenario s22: a node whose disk was wiped comes back under its old name, votes and acknowledges as
-if it remembered, and acknowledged writes vanish. An empty node cannot know whether it is the first
-start of all or its own wiped rest, so:
+In scenario s22, a wiped node returns under its old name, votes and acknowledges as if it had its
+data, and acknowledged writes are lost. An empty node cannot distinguish a first start from a wiped
+disk, so:
 
-- It founds the group only after every other member has said, within this process's life, that it
-  is pristine too (no term, no entries). If it had acknowledged or voted before its disk was lost,
-  at least one other member took part in that and is not pristine any more, for ever.
-- Otherwise it is a joiner. It throws its empty log away, gets a snapshot, and neither votes nor
-  counts until the leader has told it that it may. The leader does that when the joiner has
-  everything the leader had when it confirmed, with members enough to meet every majority the joiner
-  could have been part of, that it still leads. So nothing the joiner promised before can be broken.
-- It waits out two election timeouts first, in which every election that had its old vote ends.
+- It founds the group only after every other member has reported to this process that it is also
+  pristine (no term, no entries). Had the node acknowledged or voted before, at least one other
+  member would have been involved and would never be pristine again.
+- Otherwise it joins. It discards its empty log, receives a snapshot, and neither votes nor counts
+  until the leader admits it. The leader first confirms its leadership with enough members to
+  intersect every quorum that could have included the joiner. It then waits until the joiner has its
+  whole log as of that confirmation, so no earlier promise of the joiner can be broken.
+- It also waits two election timeouts, so that every election with its old vote has ended.
 """
 
 from typing import Any
@@ -26,44 +26,41 @@ ASK_SECONDS = 0.3
 
 
 class Bootstrap(Reads, Membership):
-    """A node that has no past neither votes nor counts until it is safe."""
+    """Keeps a node that is not founded from voting or counting toward a quorum until it is safe."""
 
     def prepare(self) -> None:
-        """Start knowing nobody."""
         super().prepare()
         self._pristine: set[str] = set()
         self._asked_at = 0.0
         self.born_at = self.now()
-        """Since when this node has promised nothing that it does not remember."""
+        """Time since which this node remembers all its votes and acknowledgements."""
         self._counting: set[Node] = set()
-        """As leader: who has answered as a node with a past."""
+        """Leader only: the nodes that have responded as founded."""
         self._admissions: dict[Node, int | None] = {}
-        """As leader: joiners, and how far each must have come before it counts."""
+        """Leader only: each joiner and the index that it must reach to be admitted."""
 
     def is_founded(self) -> bool:
-        """Whether this node may vote and count."""
+        """Check whether this node may vote and count toward a quorum."""
         return self.log.founded
 
     def recover(self) -> None:
-        """Found a group of one at once."""
+        """Found a single-node group immediately."""
         super().recover()
         if self.me is not None and not self.peers and self.log.first_index > 0:
             self.log.found()
 
     def may_vote(self, message: Message) -> bool:
-        """Refuse while this node has no past."""
         return super().may_vote(message) and self.is_founded()
 
     def may_campaign(self) -> bool:
-        """Refuse while this node has no past."""
         return super().may_campaign() and self.is_founded()
 
     def is_pristine(self) -> bool:
-        """Whether this node has never taken part in anything."""
+        """Check whether this node has no term and no entries after the founding entry."""
         return self.term == 0 and self.log.last_index == 1
 
     def tick(self, timeout: float) -> None:
-        """Ask the others whether they have a past."""
+        """Until founded, ask the peers whether they are pristine."""
         if not self.is_founded() and self.me is not None and self.log.first_index > 0:
             now = self.now()
             if now - self._asked_at > ASK_SECONDS:
@@ -73,7 +70,6 @@ class Bootstrap(Reads, Membership):
         super().tick(timeout)
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take the messages of founding and admission."""
         if message["type"] == "hello":
             self.send(node, {"type": "hello_ok", "pristine": self.is_pristine()})
         elif message["type"] == "hello_ok":
@@ -94,7 +90,7 @@ class Bootstrap(Reads, Membership):
             self.log.found()
 
     def become_joiner(self) -> None:
-        """Drop the founding entry: everything comes from the group that exists."""
+        """Drop the founding entry, so that the whole log comes from the existing group."""
         if self.founding_members() is not None and self.log.last_index == 1:
             self.log.replace([(NO_OP, 0, 0)])
             self.applied_index = 0
@@ -102,18 +98,17 @@ class Bootstrap(Reads, Membership):
             self.log.sync()
 
     def _accept_leader(self, node: Node, message: Message) -> bool:
-        """Whoever leads has a past: without one, this node joins it."""
+        """Become a joiner if this node is not founded, since a leader implies an existing group."""
         accepted = super()._accept_leader(node, message)
         if accepted and not self.is_founded():
             self.become_joiner()
         return accepted
 
     def answer(self, **fields: object) -> Message:
-        """Say with every answer whether it may count."""
         return super().answer(founded=self.is_founded(), **fields)
 
     def change_cluster(self, request: list[Any]) -> bool:
-        """Refuse to remove a voter when those that remain and count are no majority."""
+        """Reject a voter's removal if the remaining live, founded voters would have no quorum."""
         if request[0] == "rem" and self.role == LEADER:
             since = self.now() - self.conf.raftMaxTimeout
             rest = [node for node in self.peers if node.id != request[1]]
@@ -124,23 +119,22 @@ class Bootstrap(Reads, Membership):
                 return False
         return super().change_cluster(request)
 
-    # -- as leader ---------------------------------------------------------------------------
+    # Leader only
 
     def become_leader(self) -> None:
-        """Admissions begin anew with each term."""
         self._admissions = {}
         self._counting = set()
         super().become_leader()
 
     def disconnected_from(self, node: Node) -> None:
-        """Count it no more: who comes back may have lost its disk meanwhile, or some of it."""
+        """Stop counting the node, because it may have lost data by the time it reconnects."""
         self._counting.discard(node)
         if node in self.match_index:
             self.match_index[node] = 0
         super().disconnected_from(node)
 
     def _on_answer(self, node: Node, message: Message) -> None:
-        """Let a joiner's answers move what it is sent, and nothing else."""
+        """Use a joiner's responses for replication progress only, never for a quorum."""
         counts = message["founded"]
         if counts or node in self.observers or message["term"] != self.term or self.role != LEADER:
             self._admissions.pop(node, None)
@@ -169,7 +163,7 @@ class Bootstrap(Reads, Membership):
             self.send(node, {"type": "admitted", "term": self.term})
 
     def _probe_for(self, node: Node) -> None:
-        """Note the present end of the log once enough others have confirmed this leader."""
+        """Make the current last index the admission target once leadership is confirmed."""
         last = self.log.last_index
 
         def confirmed(index: int | None) -> None:

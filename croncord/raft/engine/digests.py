@@ -1,7 +1,7 @@
-"""Comparing states all the time, so that a difference is found by us and not by a payroll.
+"""Continuous state digest comparison, to detect divergence before it affects jobs.
 
-The leader tells everybody the digest of its state at some index; whoever had another one there
-stops. If the leader is the one that is wrong, all others stop, and with them the cluster: loudly.
+The leader broadcasts the digest of its state at some index, and a node with a different digest
+stops. If the leader's state is the wrong one, all followers stop and the cluster fails visibly.
 """
 
 from pysyncobj.node import Node
@@ -10,16 +10,15 @@ from croncord.raft.engine.pysyncobj_base import LEADER, Message, PySyncObjBase
 
 
 class Digests(PySyncObjBase):
-    """Announces the leader's digests; what they mean is the machine's business."""
+    """Broadcasts the leader's digests. The state machine compares them."""
 
     def announce_digest(self, index: int, digest: str) -> None:
-        """As leader, tell all connected members and learners."""
+        """If this node is the leader, send the digest to all connected voters and learners."""
         if self.role == LEADER:
             for node in (self.peers | self.observers) & self.connected:
                 self.send(node, {"type": "digest", "index": index, "digest": digest})
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Pass on what the present leader announced."""
         if message["type"] != "digest":
             super().on_message(node, message)
         elif node == self.leader and self.role != LEADER:

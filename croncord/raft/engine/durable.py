@@ -1,13 +1,12 @@
-"""When the disk is synced: before anything leaves this node that depends on it.
+"""Syncs the log before any message that depends on it is sent.
 
-pysyncobj never syncs at all. Here one sync serves everything that a poll brought in (group
-commit), and a leader sends entries to the others before it syncs its own copy, so that all disks
-work at the same time; its own copy counts only afterwards.
+pysyncobj never syncs. Here, one sync covers everything received in a poll (group commit). A leader
+sends entries before syncing its own copy, so that all disks write in parallel. Its own copy counts
+only after the sync.
 
-A disk that many share may take a second for a sync, or several. The engine's thread waits for it, and
-who says nothing meanwhile is taken for dead: a leader is replaced, and one whose followers are silent
-resigns. So while the thread waits, and only then, another one may say in its stead that this node lives:
-it is `turn` that keeps the two apart.
+A sync on a shared disk can block the engine thread for seconds, so the node would appear dead: a
+leader would be replaced, or resign because its followers do not respond. While the engine thread
+waits, and only then, a second thread may send heartbeats. The lock `turn` keeps the two apart.
 """
 
 import threading
@@ -19,37 +18,37 @@ from croncord.raft.engine.pysyncobj_base import LEADER, AroundPoller
 from croncord.raft.engine.replicate import Replicate
 
 STALLED_TIMEOUTS: Final = 3
-"""A disk that takes longer than this many election timeouts has stalled, and its node falls silent."""
+"""A sync that takes longer than this many election timeouts has stalled, and heartbeats stop."""
 STALLED_SYNCS: Final = 3
-"""But not before this many times what a sync took lately: where all disks are slow, somebody must lead."""
+"""It must also take this many times longer than recent syncs, so that a cluster with only slow
+disks keeps a leader."""
 _REMEMBERED: Final = 0.9
-"""How much of the longest sync still counts after a further one."""
+"""Decay factor for the longest recent sync time, applied at each sync."""
 
 
 class Durable(Replicate, Append):
-    """Syncs around every wait for the network."""
+    """Syncs the log before and after every network poll."""
 
     def prepare(self) -> None:
-        """Take the turn."""
         super().prepare()
         self.turn = threading.Lock()
         """Held by the engine's thread except while it waits for the disk."""
         self.turn.acquire()
         self._sync_began = 0.0
         self._sync_seconds = 0.0
-        """What a sync takes, of the longest lately."""
+        """Decaying maximum of recent sync times."""
         self._may_speak = False
-        """Whether this node's term is on the disk, so that messages may name it."""
+        """Whether the current term is on disk, so that messages may include it."""
 
     def _sync(self) -> None:
-        """Sync the log and leave the turn to `beat` meanwhile."""
+        """Sync the log, releasing `turn` for `beat` in the meantime."""
         if self.log.dirty:
             self._wait_for(self.log.sync, may_speak=True)
         else:
             self.log.sync()
 
     def set_term(self, term: int, vote: str | None = None) -> None:
-        """Enter a term; the connections are kept meanwhile, and nothing is said in it yet."""
+        """Enter a term. Until it is on disk, only connection keepalives are sent."""
         enter = super().set_term
         self._wait_for(lambda: enter(term, vote), may_speak=False)
 
@@ -64,7 +63,7 @@ class Durable(Replicate, Append):
         self._sync_seconds = max(took, _REMEMBERED * self._sync_seconds)
 
     def beat(self) -> None:
-        """Say that this node lives. For the thread that holds the turn while the disk is slow."""
+        """Send a heartbeat during a slow sync. The calling thread must hold `turn`."""
         now = self.now()
         waited = now - self._sync_began
         patience = max(
@@ -87,12 +86,12 @@ class Durable(Replicate, Append):
                 self.send(node, self.heading())
 
     def recover(self) -> None:
-        """Put the syncs around pysyncobj's poller."""
+        """Wrap pysyncobj's poller with the syncs."""
         super().recover()
         self._poller = AroundPoller(self.transport.poller, self._before_poll, self._after_poll)
 
     def tick(self, timeout: float) -> None:
-        """Make the own copy durable before it is counted."""
+        """Sync the local log before it counts toward a quorum."""
         self._sync()
         super().tick(timeout)
 
@@ -103,10 +102,14 @@ class Durable(Replicate, Append):
         return commits_alone or self.applied_index < self.commit_index
 
     def _after_poll(self) -> None:
-        if self.role == LEADER and not self.log.dirty:  # its news need not wait for the next tick
-            if self.commit_index < self.awaited_index:  # else the own loop hears of it first
+        if self.role == LEADER and not self.log.dirty:  # do not wait for the next tick
+            if (
+                self.commit_index < self.awaited_index
+            ):  # otherwise the local event loop gets it first
                 self._advance_commit()
-            if self.applied_index == self.log.last_index:  # else a sync would delay those before
+            if (
+                self.applied_index == self.log.last_index
+            ):  # otherwise a sync would delay earlier entries
                 self.take_commands()
         self._send_first()
         self._sync()
@@ -114,7 +117,7 @@ class Durable(Replicate, Append):
         self.transport.flush()
 
     def _send_first(self) -> None:
-        """Let the other disks work while this one does: also for what others forwarded."""
+        """Send new entries, including forwarded ones, before the sync so that disks overlap."""
         if self.role == LEADER:
             self.send_news()
         self.transport.flush()

@@ -1,10 +1,9 @@
-"""How a node joins: as a learner first, as a voter once it has caught up.
+"""Node joining: first as a learner, then as a voter once it has caught up.
 
-A learner gets the log like everybody else and is counted nowhere, so however slow or short-lived it
-is, no majority ever depends on it. The leader makes it a voter by a membership entry when it is
-nearly level. That entry carries the number the joiner drew for the life of its disk: only the joiner
-that asked may take it as its own beginning, and not a wiped node that reads about its predecessor in
-the log (see `bootstrap`). Nodes that are to remain observers simply stay learners.
+A learner receives the log but never counts toward a quorum, so a slow or short-lived one does no
+harm. When it has nearly caught up, the leader promotes it with a membership entry. The entry
+contains the joiner's disk identity (incarnation), so a wiped node cannot mistake its predecessor's
+entry for its own (see `Bootstrap`). Observers remain learners.
 """
 
 import os
@@ -17,9 +16,9 @@ from croncord.raft.engine.pysyncobj_base import LEADER, Message
 from croncord.state.roster import Roster, disk_name
 
 VOTERS_WANTED = 5
-"""Nodes that do not say which they want to be become voters up to this many."""
+"""Nodes that join as "auto" become voters up to this count."""
 VOTERS_MAX = 7
-"""Nodes that ask to be voters become it up to this many: each one makes agreeing slower."""
+"""Nodes that join as "voter" become voters up to this count. Each voter slows down consensus."""
 LEVEL_ENTRIES = 200
 """A learner this close to the end of the log has caught up."""
 
@@ -32,30 +31,29 @@ class _Joiner:
 
 
 class Joining(Bootstrap):
-    """Learners, and their promotion."""
+    """Manages learners and their promotion to voters."""
 
     wants: str = "auto"
-    """What this node asks to be when it joins: "voter", "observer" or "auto"."""
+    """The requested role: "voter", "observer" or "auto"."""
     roster: Roster | None = None
-    """Who may join, where the agreed state says it; None lets everybody with the secret."""
+    """The nodes that may join, from the replicated state. None admits any node with the secret."""
 
     def prepare(self) -> None:
-        """Start without learners."""
         super().prepare()
         self._joiners: dict[Node, _Joiner] = {}
         self._asked_to_join_at = 0.0
         self._reads_from: Node | None = None
-        """The leader of a joiner, where the log read so far has it as no voter."""
+        """A joiner's leader, if the log received so far does not list it as a voter."""
         self.expelled = False
-        """Whether another node said that this disk was removed: that is final."""
+        """Whether another node reported that this disk was removed. This is permanent."""
 
     def recover(self) -> None:
-        """Draw the number of this disk's life."""
+        """Generate the disk identity if there is none."""
         super().recover()
         self.log.identify(int.from_bytes(os.urandom(7)) + 1)
 
     def tick(self, timeout: float) -> None:
-        """Ask to join; as leader, promote who has caught up."""
+        """Request to join or, on the leader, promote learners that have caught up."""
         if self.role == LEADER:
             self._promote()
         elif self._joiners:
@@ -87,13 +85,12 @@ class Joining(Bootstrap):
                 self.transport.dropNode(former)
 
     def _is_outside(self) -> bool:
-        """Whether this node must ask: it has no past, or was a voter in an entry that was undone."""
+        """Check whether to request a join: never founded, or its voter entry was reverted."""
         undone = self.roster is not None and self.removed and self.term > 0
         has_no_past = not self.is_founded() and self.founding_members() is None
         return not self.expelled and (has_no_past or undone)
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take in learners."""
         if message["type"] == "join":
             self._on_join(node, message)
         elif message["type"] == "leader_at":
@@ -104,11 +101,11 @@ class Joining(Bootstrap):
             super().on_message(node, message)
 
     def _on_join(self, node: Node, message: Message) -> None:
-        """Take a learner in, or say who can."""
+        """Accept a learner, or redirect it to the leader."""
         leader = self.leader
         if self.role == LEADER and node not in self.peers:
             if not self._may_join(node, message):
-                return  # it asks again; perhaps what lets it in is not applied here yet
+                return  # it retries; its admission may not be applied here yet
             if node not in self.observers:
                 self.abandon_transfer(node)
                 self._SyncObj__onReadonlyNodeConnected(node)
@@ -125,7 +122,7 @@ class Joining(Bootstrap):
         return self.roster is None or self.roster.admits(node.id, disk)
 
     def disconnected_from(self, node: Node) -> None:
-        """Forget a learner with its connection; it asks again."""
+        """Forget a disconnected learner. It requests to join again."""
         self._forget_learner(node)
         super().disconnected_from(node)
 
@@ -148,7 +145,7 @@ class Joining(Bootstrap):
                 return
 
     def do_change(self, request: list[object], *, reverse: bool = False) -> bool:
-        """Turn a learner into a voter; the joiner itself begins its past."""
+        """Promote a learner to voter. On the joiner itself, mark the log as founded."""
         what, name, _address, incarnation = request
         if what == "add" and not reverse:
             if self.me is not None and name == self.me.id:
@@ -158,13 +155,13 @@ class Joining(Bootstrap):
         leader = self.leader
         changed = super().do_change(request, reverse=reverse)
         if leader is not None and leader not in self.peers and not self.is_founded():
-            # A joiner reads of times before its leader was a voter; the rest comes from there too.
+            # A joiner replays entries from before its leader became a voter, and must stay
+            # connected to receive the rest.
             self._reads_from = voter(leader.id, leader.address)
             self.transport.addNode(self._reads_from)
         return changed
 
     def forget_observer(self, name: str) -> None:
-        """Stop treating a node as a learner."""
         for node in [node for node in self.observers if node.id == name]:
             self._forget_learner(node)
 
@@ -174,7 +171,7 @@ class Joining(Bootstrap):
             self.log.found()
 
     def may_vote(self, message: Message) -> bool:
-        """Vote also when the candidate's log has this very life's beginning."""
+        """Also vote if the candidate's log has the entry that promoted this disk."""
         if message["incarnation"] == self.log.identity:
             self._begin(self.log.identity)
         return super().may_vote(message)

@@ -1,12 +1,12 @@
-"""Elections: who may start one, who votes, how votes are counted.
+"""Leader election: pre-vote, voting and vote counting.
 
-Remedies for scenario s10 (a pause starts an election although the leader lives) and for votes
-that pysyncobj counts per message instead of per voter and term. Pre-vote and the rule that voters
-ignore candidates while their leader is heard are those of Ongaro's thesis, sections 9.6 and 4.2.3.
+Fixes scenario s10 (a process pause starts an election although the leader is alive), and counts
+votes per voter and term, where pysyncobj counts messages. Pre-vote, and ignoring candidates while
+the leader is in contact, follow Ongaro's thesis, sections 9.6 and 4.2.3.
 
-A vote is worth nothing before it is on the disk, and a disk may take seconds for that. So nobody waits
-for a vote by the clock: a candidate that asks again for pre-votes stays one, and wins with whatever votes
-of its term still come.
+A vote must be on disk before it is sent, which can take seconds. Votes therefore have no timeout: a
+candidate that starts another pre-vote remains a candidate and can still win with late votes from
+its term.
 """
 
 from typing import Any
@@ -16,31 +16,30 @@ from pysyncobj.node import Node
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, FOLLOWER, LEADER, Message, PySyncObjBase
 
 RETRY = 0.5
-"""Share of an election timeout after which a candidate that was not elected tries again."""
+"""Fraction of an election timeout after which an unelected candidate retries."""
 HURRY = 0.5
-"""Share of the spread of election timeouts that is waited when the leader's connection is gone."""
+"""Fraction of the election timeout's random part to wait after the leader disconnects."""
 HURRY_SECONDS = 0.05
-"""And at least this long, so that the others notice too."""
+"""Minimum wait after the leader disconnects, so that the other nodes notice it too."""
 
 
 class Votes(PySyncObjBase):
-    """Pre-vote, one counted vote per voter and term, and calm after a pause."""
+    """Pre-vote, one vote per voter and term, and a grace period after a process pause."""
 
     def prepare(self) -> None:
-        """Start without votes."""
         super().prepare()
         self._votes: tuple[int, set[str]] = (0, set())
         self._prevotes: tuple[int, set[str]] | None = None
         self._last_tick: float | None = None
 
     def recover(self) -> None:
-        """Start at once when alone: there is nobody to wait for."""
+        """Start an election immediately if there are no peers."""
         super().recover()
         if not self.peers:
             self.election_deadline = self.now()
 
     def tick(self, timeout: float) -> None:
-        """Decide about an election before pysyncobj would start one without asking."""
+        """Start a pre-vote when the election timeout expires."""
         now = self.now()
         self._notice_pause(now)
         if self.role != LEADER:
@@ -51,11 +50,11 @@ class Votes(PySyncObjBase):
         super().tick(timeout)
 
     def may_campaign(self) -> bool:
-        """Whether this node is a voter in good standing."""
+        """Check whether this node may start an election."""
         return self.me is not None
 
     def _notice_pause(self, now: float) -> None:
-        """After a pause of this process, read what waits in the sockets before judging others."""
+        """Extend the timeouts after a process pause, so that pending messages are read first."""
         if self._last_tick is not None and now - self._last_tick > self.conf.raftMinTimeout / 2:
             gap = now - self._last_tick
             grace = now + self.conf.raftMinTimeout / 2
@@ -65,23 +64,23 @@ class Votes(PySyncObjBase):
         self._last_tick = now
 
     def leader_is_heard(self) -> bool:
-        """Whether a leader (this node included) was in contact within an election timeout."""
+        """Check whether this node is the leader or heard from it within an election timeout."""
         if self.role == LEADER:
             return True
         silent = self.now() - self.last_contact
         return self.leader in self.connected and silent < self.conf.raftMinTimeout
 
     def disconnected_from(self, node: Node) -> None:
-        """Do not wait out the timeout when the leader's connection is gone: it mostly died.
+        """Shorten the election timeout if the leader disconnects, since it has probably died.
 
-        If it did not, the others still hear it, and the pre-vote comes to nothing.
+        If it has not, the other nodes still hear from it and deny the pre-vote.
         """
         super().disconnected_from(node)
         if node == self.leader and self.role == FOLLOWER:
             hurry = (self.election_timeout() - self.conf.raftMinTimeout) * HURRY
             self.election_deadline = min(self.election_deadline, self.now() + HURRY_SECONDS + hurry)
 
-    # -- pre-vote ----------------------------------------------------------------------------
+    # Pre-vote
 
     def _ask_for_prevotes(self) -> None:
         me = self.me
@@ -111,7 +110,7 @@ class Votes(PySyncObjBase):
                 self.send(node, {"type": "prevote_ok", "term": message["term"]})
 
     def _on_prevote_late(self, node: Node, message: Message) -> None:
-        """Catch up with a term that others have reached, or nobody would ever vote for us."""
+        """Adopt a newer term, without which no node would vote for this one."""
         if message["term"] > self.term and node in self.peers and not self.leader_is_heard():
             self._prevotes = None
             self.step_down(message["term"])
@@ -122,10 +121,10 @@ class Votes(PySyncObjBase):
             self._prevotes[1].add(node.id)
             self._count_prevotes()
 
-    # -- votes -------------------------------------------------------------------------------
+    # Voting
 
     def may_vote(self, message: Message) -> bool:  # noqa: ARG002 - overrides look at it
-        """Whether this node's vote is safe to give in answer to a request."""
+        """Check whether this node can safely vote on the request."""
         return self.me is not None
 
     def _is_up_to_date(self, message: Message) -> bool:
@@ -164,7 +163,7 @@ class Votes(PySyncObjBase):
                 self.become_leader()
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Route what belongs to elections; pysyncobj's own vote handling is never reached."""
+        """Route election messages, bypassing pysyncobj's own vote handling."""
         handler: Any = {
             "prevote": self._on_prevote,
             "prevote_ok": self._on_prevote_ok,
@@ -179,12 +178,12 @@ class Votes(PySyncObjBase):
             handler(node, message)
 
     def _on_timeout_now(self, node: Node, message: Message) -> None:
-        """Take over at the leader's request: no pre-vote, and voters make an exception."""
+        """Start a transfer election, which skips the pre-vote and the voters' live-leader check."""
         if self.may_campaign() and message["term"] == self.term and node == self.leader:
             self._start_election(transfer=True)
 
     def _start_election(self, *, transfer: bool) -> None:
-        """Enter a new term as candidate and ask for votes; the own one is durable first."""
+        """Become a candidate in a new term, persist the vote for itself, and request votes."""
         me = self.me
         if me is None:
             return
@@ -208,6 +207,6 @@ class Votes(PySyncObjBase):
             self.become_leader()
 
     def leader_changed(self) -> None:
-        """End a pre-vote: a leader was heard, or this node became a candidate."""
+        """End the pre-vote, because there is a leader or this node became a candidate."""
         self._prevotes = None
         super().leader_changed()

@@ -1,7 +1,7 @@
-"""Handing committed entries to the machine, each once.
+"""Passes each committed entry to the state machine exactly once.
 
-Scenarios s5 (an exception is retried at every tick for ever) and s6 (an exception in a callback
-applies the command twice): here an exception stops the node before it could differ from others.
+Fixes scenarios s5 (an exception is retried on every tick forever) and s6 (an exception in a
+callback applies the command twice). Here, an exception stops the node before it can diverge.
 """
 
 from croncord.raft.engine.pysyncobj_base import REGULAR, Halted, PySyncObjBase
@@ -10,10 +10,10 @@ ENTRIES_PER_TICK = 4096
 
 
 class HandOver(PySyncObjBase):
-    """Total, once, in order."""
+    """Delivers all committed entries, once each and in order."""
 
     def hand_over(self) -> bool:
-        """Hand over what is committed; a bounded number per tick keeps heartbeats on time."""
+        """Deliver committed entries, a limited number per tick to keep heartbeats on time."""
         applied, commit = self.applied_index, self.commit_index
         if commit <= applied:
             return False

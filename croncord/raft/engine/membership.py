@@ -1,8 +1,8 @@
-"""Who belongs to the group: one change at a time, in effect as soon as it is in the log.
+"""Raft membership changes: one at a time, effective as soon as they are in the log.
 
-Scenario s2: pysyncobj means to allow one change at a time but never records the pending one, so
-two in flight can make two majorities that do not overlap. Single-server changes are those of
-Ongaro's thesis, section 4.1, with the correction that a leader first commits a no-op of its term.
+Fixes scenario s2: pysyncobj never records the pending change, so two concurrent changes can create
+disjoint majorities. Single-server changes follow Ongaro's thesis, section 4.1, with the correction
+that a leader first commits a no-op in its term.
 """
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ _decode = msgspec.json.Decoder().decode
 
 
 class Member(Node):  # type: ignore[misc]  # pysyncobj ships no types
-    """A node by name. Its hash is kept, because the engine looks nodes up all the time."""
+    """A node identified by name. The hash is cached, because the engine looks up nodes often."""
 
     def __init__(self, name: str, address: str, incarnation: int = 0) -> None:
         super().__init__(name, address=address, incarnation=incarnation)
@@ -35,7 +35,6 @@ class Member(Node):  # type: ignore[misc]  # pysyncobj ships no types
 
 
 def voter(name: str, address: str, incarnation: int = 0) -> Member:
-    """Return the engine's form of a voter."""
     return Member(name, address, incarnation)
 
 
@@ -45,12 +44,12 @@ def change_entry(what: str, name: str, address: str, incarnation: int) -> bytes:
 
 
 def founding_entry(members: Mapping[str, str]) -> bytes:
-    """Return the first entry of a log: the voters the group was founded with."""
+    """Return the first log entry, which lists the initial voters."""
     return MEMBERSHIP + msgspec.json.encode(["init", dict(members)])
 
 
 def request_of(command: bytes) -> list[Any] | None:
-    """Return what a membership entry asks for; None for the founding entry and all others."""
+    """Decode a membership change. Returns None for the founding entry and other entry types."""
     if command[:1] != MEMBERSHIP:
         return None
     request: list[Any] = _decode(command[1:])
@@ -58,7 +57,7 @@ def request_of(command: bytes) -> list[Any] | None:
 
 
 def founding_members_of(log: EntryLog) -> dict[str, str] | None:
-    """Return the voters the group was founded with, while the log still holds them."""
+    """Return the initial voters, or None if the log no longer has the founding entry."""
     first = log.at(1)
     if first is None or first[0][:1] != MEMBERSHIP:
         return None
@@ -67,22 +66,19 @@ def founding_members_of(log: EntryLog) -> dict[str, str] | None:
 
 
 class Membership(Votes, Append):
-    """The voters, as the log says."""
+    """Tracks the voters according to the log."""
 
     def prepare(self) -> None:
-        """Start as a member; the log may say otherwise."""
         super().prepare()
         self.topology = 0
-        """Grows whenever the voters or the connections change."""
+        """Counter that increases whenever the voters or connections change."""
         self.removed = False
-        """Whether the log says that this node is no voter; it then keeps quiet."""
+        """Whether the log has removed this node from the voters, so that it starts no elections."""
 
     def parse_change(self, command: bytes) -> list[Any] | None:
-        """Read a change; the founding entry is none."""
         return request_of(command)
 
     def founding_members(self) -> dict[str, str] | None:
-        """Return the voters the group was founded with, while the log still holds them."""
         return founding_members_of(self.log)
 
     def change_cluster(self, request: list[Any]) -> bool:
@@ -96,7 +92,7 @@ class Membership(Votes, Append):
         return accepted
 
     def request_change(self, what: str, name: str, address: str, incarnation: int = 0) -> bool:
-        """As leader, put a change into the log; False when it cannot be made now."""
+        """Append a membership change on the leader. Returns False if that is not possible now."""
         if self.role != LEADER or not self.change_cluster([what, name, address, incarnation]):
             return False
         entry = change_entry(what, name, address, incarnation)
@@ -104,7 +100,7 @@ class Membership(Votes, Append):
         return True
 
     def do_change(self, request: list[Any], *, reverse: bool = False) -> bool:
-        """Put a change into effect. Changes of this node itself only set `removed`."""
+        """Apply a membership change. A change to this node itself only sets `removed`."""
         what, name, address, incarnation = request
         self.topology += 1
         if self.me is not None and name == self.me.id:
@@ -117,19 +113,16 @@ class Membership(Votes, Append):
         return changed
 
     def members_changed(self) -> None:
-        """Note that the voters are others than before."""
+        """React to a change of voters. Subclasses override this."""
 
     def may_campaign(self) -> bool:
-        """Refuse on a removed node: it starts no elections."""
         return super().may_campaign() and not self.removed
 
     def connected_to(self, node: Node) -> None:
-        """Note the change."""
         self.topology += 1
         super().connected_to(node)
 
     def disconnected_from(self, node: Node) -> None:
-        """Note the change."""
         self.topology += 1
         super().disconnected_from(node)
 
@@ -141,7 +134,7 @@ class Membership(Votes, Append):
         return dict(sorted(members.items()))
 
     def members_as_of(self, index: int) -> dict[str, str]:
-        """Return the voters as of a log index: today's without the later changes."""
+        """Return the voters as of a log index, by undoing the later changes."""
         members = self.members()
         for command, _index, _term in reversed(self.log[index + 1 - self.log.first_index :]):
             request = self.parse_change(command)
@@ -152,7 +145,7 @@ class Membership(Votes, Append):
         return dict(sorted(members.items()))
 
     def adopt_members(self, members: Mapping[str, str]) -> None:
-        """Make these the voters, whatever was known before."""
+        """Replace the set of voters."""
         self.topology += 1
         if self.me is not None:
             self.removed = self.me.id not in members
@@ -166,14 +159,13 @@ class Membership(Votes, Append):
 
 
 class Roles(PySyncObjBase):
-    """Observers may ask and acknowledge, nothing else (scenario s17: one could act as leader)."""
+    """Limits observers to requests and acks (scenario s17: an observer could act as leader)."""
 
     FROM_OBSERVERS = frozenset(
         {"next_node_idx", "snapshot_at", "propose", "read", "join", "remove"}
     )
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Drop what the sender's role does not allow."""
         if node in self.observers and message["type"] not in self.FROM_OBSERVERS:
             return
         super().on_message(node, message)

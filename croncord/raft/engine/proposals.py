@@ -1,9 +1,9 @@
-"""Getting a command into the log, from whichever node it was proposed on.
+"""Appends proposed commands to the log, forwarding them to the leader if necessary.
 
-Scenarios s7, s15 and s16: pysyncobj's callbacks are leaked, never called, or say "leader changed"
-for a command that is applied all the same. Here nobody answers a forwarded command. Its proposer
-sees it applied on its own node, by request id; until then it repeats it to whoever leads, which is
-harmless because an id is applied once. The time limit is the proposer's own.
+Fixes scenarios s7, s15 and s16: pysyncobj's callbacks leak, are never called, or report "leader
+changed" for a command that is applied anyway. Here, a forwarded command gets no response. The
+proposer resends it to each new leader until it sees the request ID applied locally, which is safe
+because an ID is applied only once. The proposer sets its own timeout.
 """
 
 import threading
@@ -22,17 +22,18 @@ FORWARD_BYTES = 1024 * 1024
 
 
 class Sequel(NamedTuple):
-    """Entries that make sense right behind another one only."""
+    """Follow-up entries that are valid only directly after another entry."""
 
     entries: tuple[bytes, ...]
     at: int
-    """Where it has to be in the log: what it rests on is the state before the other one."""
+    """Required log index of the first entry, because they depend on the state before the other
+    entry."""
     node: str = ""
-    """Who acts on it."""
+    """The node that acts on the entries."""
 
 
 class Proposal:
-    """One command on its way into the log."""
+    """A proposed command that is not applied yet."""
 
     __slots__ = ("_lock", "drop", "entry", "request_id", "sent", "sequel", "term", "withdrawn")
 
@@ -45,7 +46,7 @@ class Proposal:
         term: int = 0,
         drop: Callable[[], object] = lambda: None,
     ) -> None:
-        """With a `term` only this node may append it, leading in that term; else `drop` is called."""
+        """With `term`, only this node may append it, as that term's leader, or `drop` is called."""
         self.request_id = request_id
         self.entry = entry
         self.sequel = sequel
@@ -57,13 +58,13 @@ class Proposal:
         self._lock = threading.Lock()
 
     def withdraw(self) -> bool:
-        """Give up, from any thread. Returns whether it may be applied all the same."""
+        """Withdraw the proposal, from any thread. Returns whether it may still be applied."""
         with self._lock:
             self.withdrawn = True
             return self.sent
 
     def mark_sent(self) -> bool:
-        """Claim it for sending; False when it was withdrawn."""
+        """Mark the proposal as sent. Returns False if it was withdrawn."""
         with self._lock:
             if not self.withdrawn:
                 self.sent = True
@@ -71,36 +72,35 @@ class Proposal:
 
 
 class Proposals(HandOver):
-    """Appends what is proposed on a leader, forwards it elsewhere, repeats it on a new leader."""
+    """Appends proposals on the leader, forwards them on followers, and resends after a change."""
 
     def prepare(self) -> None:
-        """Start with empty queues."""
         super().prepare()
         self._waiting: deque[Proposal] = deque()
         self._forwarded: deque[tuple[bytes, Sequel | None]] = deque()
-        """What came from other nodes and was looked at since."""
+        """Entries forwarded by other nodes and since processed by the event loop."""
         self.outstanding: dict[bytes, Proposal] = {}
-        """Sent and not applied yet, by request id."""
+        """Proposals that were sent but not applied yet, by request ID."""
         self._sent_to: tuple[str, int, int] | None = None
         self._connections: dict[str, int] = {}
         self.accepts_commands = True
-        """False while leadership is being handed to another node."""
+        """False during a leadership transfer."""
 
     def submit(self, proposal: Proposal) -> None:
-        """Queue a proposal; callable from any thread."""
+        """Queue a proposal. Thread-safe."""
         self._waiting.append(proposal)
 
     def submit_forwarded(self, entry: bytes, sequel: Sequel | None) -> None:
-        """Queue what another node forwarded, which repeats it if need be; callable from any thread."""
+        """Queue an entry forwarded by another node, which resends it if needed. Thread-safe."""
         self._forwarded.append((entry, sequel))
 
     def connected_to(self, node: Node) -> None:
-        """Count connections: what was sent over an earlier one may be lost."""
+        """Count connections, because messages sent over an earlier one may be lost."""
         self._connections[node.id] = self._connections.get(node.id, 0) + 1
         super().connected_to(node)
 
     def take_commands(self) -> None:
-        """Append or forward what waits."""
+        """Append or forward the queued proposals."""
         while self._forwarded:
             entry, sequel = self._forwarded.popleft()
             if self.role == LEADER and self.accepts_commands:
@@ -135,7 +135,7 @@ class Proposals(HandOver):
             self.awaited_index = self.log.last_index
 
     def _requeue(self) -> None:
-        """Send again what went to an earlier leader, or over an earlier connection."""
+        """Requeue proposals that were sent to an earlier leader or over an earlier connection."""
         again = [p for p in self.outstanding.values() if not p.withdrawn]
         self.outstanding.clear()
         self._waiting.extendleft(reversed(again))
@@ -164,7 +164,7 @@ class Proposals(HandOver):
             self.send(leader, {"type": "propose", "entries": batch})
 
     def on_message(self, node: Node, message: Message) -> None:
-        """As leader, append what others forward; not leading, ignore it: they will repeat it."""
+        """Append forwarded entries on the leader. Other nodes ignore them, and senders retry."""
         if message["type"] != "propose":
             super().on_message(node, message)
         elif self.role == LEADER and self.accepts_commands:
@@ -174,7 +174,7 @@ class Proposals(HandOver):
                     self.awaited_index = self.log.last_index
 
     def hand_over(self) -> bool:
-        """Forget what is applied: from now on it needs no repeating."""
+        """Stop resending the proposals that have been applied."""
         before = self.applied_index
         result = super().hand_over()
         if self.outstanding:
@@ -189,11 +189,10 @@ class Proposals(HandOver):
 
 
 class NoPickledCommands(PySyncObjBase):
-    """pysyncobj's own forwarding (pickled calls, answers by log position) is closed."""
+    """Disables pysyncobj's own command forwarding (pickled calls, responses by log position)."""
 
     CLOSED = frozenset({"apply_command", "apply_command_response"})
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Drop pysyncobj's own command messages."""
         if message["type"] not in self.CLOSED:
             super().on_message(node, message)

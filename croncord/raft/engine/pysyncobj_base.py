@@ -1,11 +1,10 @@
-"""pysyncobj with its private parts named: the one file that spells `_SyncObj__…`.
+"""Adapter that gives public names to pysyncobj's private members (`_SyncObj__…`).
 
-pysyncobj drives the roles, the tick and the log. The classes beside this module replace its steps
-one by one by overriding the plainly named methods below; a class that is left out leaves
-pysyncobj's own behaviour in place, which is how the tests show what each of them is for.
+pysyncobj drives the roles, the tick and the log. Each mixin in this package replaces one of its
+steps by overriding the methods below. Omitting a mixin restores pysyncobj's behavior, which the
+tests use to show why the mixin is needed.
 
-Python spells SyncObj's private method `__x` as `_SyncObj__x`. That is no interface, so the version
-is pinned and checked when this module is imported.
+Name-mangled members are not a stable interface, so the version is pinned and checked on import.
 """
 # ruff: noqa: N802 - the names that are overridden are pysyncobj's
 
@@ -25,7 +24,7 @@ from croncord.raft.snapshotfile import SnapshotStore
 
 
 class Errand(NamedTuple):
-    """Entries of a leader's own that one other node acts on, and that nobody else waits for."""
+    """A range of the leader's own entries that only one other node is waiting to act on."""
 
     node: str
     after: int
@@ -33,25 +32,25 @@ class Errand(NamedTuple):
 
 
 class Machine(Protocol):
-    """Receives what was agreed, in order, each entry once per life of the process."""
+    """The state machine. Receives committed entries in order, each once per process."""
 
     def committed(self, index: int, term: int, entry: bytes) -> None:
-        """Take the entry at `index`. Must neither fail nor wait."""
+        """Receive the entry at `index`. Must not fail or block."""
 
     def snapshot_wanted(self) -> None:
-        """Have a snapshot taken: a node needs one and there is none. Called until there is."""
+        """Request a snapshot for a node that needs one. Called repeatedly until one exists."""
 
     def acceptable(self, entry: bytes) -> bool:
-        """Whether to append an entry that another node forwarded.
+        """Check whether to append an entry that another node forwarded.
 
-        Not if this version cannot read it, or if it comes again with its sequel.
+        False if this release cannot decode it, or if it will be resubmitted with its `Sequel`.
         """
 
     def digest_announced(self, index: int, digest: str) -> None:
-        """Compare the leader's digest of its state as of `index` with the own one."""
+        """Compare the leader's state digest at `index` with the local one."""
 
     def restored(self, index: int, state: Any) -> None:
-        """Replace everything by a snapshot's state as of `index`."""
+        """Replace the state with that of a snapshot at `index`."""
 
 
 PINNED: Final = "0.3.17"
@@ -63,7 +62,7 @@ if VERSION != PINNED:
         "pyproject.toml together."
     )
 
-# pysyncobj puts a function for Windows in its place on every system.
+# Undo pysyncobj's Windows replacement of this function, which it installs on every platform.
 socket.inet_ntop = _socket.inet_ntop
 
 FOLLOWER: Final = 0
@@ -78,14 +77,14 @@ Message = dict[str, Any]
 
 
 class Halted(CronCordError):
-    """The node must stop: going on could lose or invent agreed entries."""
+    """The node must stop, because continuing could lose or fabricate committed entries."""
 
     kind = "halted"
     title = "Consensus halted"
 
 
 class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
-    """The engine without any override: pysyncobj's behaviour, our names, no pickle."""
+    """The engine without overrides: pysyncobj's behavior with public names and no pickle."""
 
     def __init__(
         self,
@@ -102,15 +101,16 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         self.snapshots = snapshots
         self.transport = transport
         self.last_contact = 0.0
-        """When a live leader last spoke to this node, on the engine's clock."""
+        """Time of the last message from a live leader, on the engine's clock."""
         self.awaited_index = 0
-        """As leader, the newest entry that another node is to act on as soon as it is committed."""
+        """Leader only: the newest entry that another node acts on as soon as it is committed."""
         self.errand: Errand | None = None
         self.prepare()
         super().__init__(me, list(peers), conf, nodeClass=Node, transport=transport)
         self.election_deadline = self.now() + self.election_timeout()
-        """When this node starts an election unless a leader is heard before."""
-        # pysyncobj compares it with a clock that it reads anew, and would then ask for votes by itself.
+        """Time at which this node starts an election, unless a leader contacts it first."""
+        # Disable pysyncobj's own election timer, which reads the clock again and would request
+        # votes by itself.
         self._SyncObj__raftElectionDeadline = math.inf
         self._SyncObj__raftLog = log
         self._SyncObj__needLoadDumpFile = False
@@ -119,20 +119,19 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         self.recover()
 
     def prepare(self) -> None:
-        """Set an override's own fields; called before pysyncobj's constructor."""
+        """Initialize a mixin's fields. Called before pysyncobj's constructor."""
 
     def recover(self) -> None:
-        """Take over what the log holds: term, vote, commit index."""
+        """Restore the term, vote and commit index from the log."""
         self._SyncObj__raftCurrentTerm = max(self.log.term, self.log.entries[-1][2])
         self._SyncObj__votedForNodeId = self.log.vote
         self._SyncObj__raftCommitIndex = min(self.log.commit, self.log.last_index)
         self.log.sync()
 
-    # -- what pysyncobj knows, by plain names ------------------------------------------------
+    # Public names for pysyncobj's state
 
     @property
     def log(self) -> EntryLog:
-        """The Raft log."""
         log: EntryLog = self._SyncObj__raftLog
         return log
 
@@ -161,7 +160,6 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def role(self) -> int:
-        """FOLLOWER, CANDIDATE or LEADER."""
         role: int = self._SyncObj__raftState
         return role
 
@@ -171,19 +169,17 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def term(self) -> int:
-        """The current term."""
         term: int = self._SyncObj__raftCurrentTerm
         return term
 
     @property
     def voted_for(self) -> str | None:
-        """Who got this node's vote in the current term."""
         voted: str | None = self._SyncObj__votedForNodeId
         return voted
 
     @property
     def leader(self) -> Node | None:
-        """The leader of the current term, as far as it is known."""
+        """The leader of the current term, if known."""
         return self._SyncObj__raftLeader
 
     @leader.setter
@@ -192,7 +188,6 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def commit_index(self) -> int:
-        """The newest index that is known to be committed."""
         index: int = self._SyncObj__raftCommitIndex
         return index
 
@@ -203,7 +198,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def applied_index(self) -> int:
-        """The newest index that was handed to the machine."""
+        """The newest index that was passed to the state machine."""
         index: int = self._SyncObj__raftLastApplied
         return index
 
@@ -213,7 +208,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def no_op_index(self) -> int | None:
-        """Where this leader's term begins in the log."""
+        """Index of the no-op that starts this leader's term."""
         index: int | None = self._SyncObj__noopIDx
         return index
 
@@ -231,7 +226,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
 
     @property
     def last_response(self) -> dict[Node, float]:
-        """Per node, when it last answered this leader."""
+        """Per node, the time of its last response to this leader."""
         table: dict[Node, float] = self._SyncObj__lastResponseTime
         return table
 
@@ -256,59 +251,57 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         return seconds
 
     def set_term(self, term: int, vote: str | None = None) -> None:
-        """Enter a term, durably, with a vote or without."""
+        """Durably enter a term, optionally with a vote."""
         self._SyncObj__setCurrentTerm(term, vote)
 
     def step_down(self, term: int, vote: str | None = None) -> None:
-        """Follow in a newer term whose leader is not known yet."""
+        """Become a follower in a newer term whose leader is not known yet."""
         self.role = FOLLOWER
         self.leader = None
         self.set_term(term, vote)
 
     def send(self, node: Node, message: Message) -> None:
-        """Send to a connected node; what cannot be sent is lost."""
+        """Send a message to a connected node. Undeliverable messages are dropped."""
         self.transport.send(node, message)
 
     def majority(self, count: int) -> bool:
-        """Whether this many voters, the own one included, are more than half."""
+        """Check whether `count` voters, including this node, form a quorum."""
         return count * 2 > len(self.peers) + 1
 
-    # -- steps that the overrides replace ----------------------------------------------------
+    # Steps that the mixins override
 
     def tick(self, timeout: float) -> None:
-        """One round: elections, commit, hand-over, sending, then wait for the network."""
+        """Run one round: elections, commit, apply, send, then poll the network."""
         super()._onTick(timeout)
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Handle one message."""
         super()._SyncObj__onMessageReceived(node, message)
 
     def send_appends(self) -> None:
-        """As leader, send everybody what it lacks, or a heartbeat."""
+        """Send each node its missing entries or a heartbeat. Leader only."""
         super()._SyncObj__sendAppendEntries()
 
     def hand_over(self) -> bool:
-        """Hand committed entries to the machine."""
+        """Pass committed entries to the state machine."""
         return bool(super()._SyncObj__applyLogEntries())
 
     def take_commands(self) -> None:
-        """Append or forward what was proposed on this node."""
+        """Append or forward the commands proposed on this node."""
         super()._checkCommandsToApply()
 
     def become_leader(self) -> None:
-        """Take office: reset what is known of the others, append a no-op."""
+        """Reset the replication progress of the other nodes and append a no-op."""
         super()._SyncObj__onBecomeLeader()
 
     def leader_changed(self) -> None:
-        """Somebody else leads now."""
         super()._SyncObj__onLeaderChanged()
 
     def change_cluster(self, request: list[Any]) -> bool:
-        """As leader, accept or refuse a membership change."""
+        """Accept or reject a membership change. Leader only."""
         return bool(super()._SyncObj__changeCluster(request))
 
     def do_change(self, request: list[Any], *, reverse: bool = False) -> bool:
-        """Put a membership change into effect, or take it back."""
+        """Apply or revert a membership change."""
         return bool(super()._SyncObj__doChangeCluster(request, reverse))
 
     def compact(self) -> None:
@@ -316,18 +309,16 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         super()._SyncObj__tryLogCompaction()
 
     def connected_to(self, node: Node) -> None:
-        """Note that a connection came up."""
         super()._SyncObj__onNodeConnected(node)
 
     def disconnected_from(self, node: Node) -> None:
-        """Note that a connection went down."""
         super()._SyncObj__onNodeDisconnected(node)
 
     def parse_change(self, command: bytes) -> list[Any] | None:
-        """Return a membership entry's request, None for other entries. Overridden with a codec."""
+        """Decode a membership entry, or return None for other entries."""
         raise NotImplementedError
 
-    # -- pysyncobj's calls, routed to the steps above ----------------------------------------
+    # pysyncobj's methods, routed to the steps above
 
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N803 - pysyncobj's
         self.tick(timeToWait)
@@ -369,27 +360,25 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         return self.parse_change(command)
 
     def _SyncObj__doApplyCommand(self, command: bytes) -> None:
-        """Replace unpickling and calling by a hand-over of opaque bytes (scenario s14)."""
+        """Pass opaque bytes to the state machine instead of unpickling a call (scenario s14)."""
         entry = self.log.at(self.applied_index + 1)
         if command[:1] == REGULAR and entry is not None:
             self.machine.committed(entry[1], entry[2], command[1:])
 
 
 class AroundPoller:
-    """pysyncobj's poller, with a step before it waits and one after it returned."""
+    """Wraps pysyncobj's poller with hooks that run before and after each poll."""
 
     def __init__(self, poller: Any, before: Callable[[], bool], after: Callable[[], None]) -> None:
         self._poller, self._before, self._after = poller, before, after
 
     def subscribe(self, descriptor: int, callback: Any, events: int) -> None:
-        """Watch a descriptor."""
         self._poller.subscribe(descriptor, callback, events)
 
     def unsubscribe(self, descriptor: int) -> None:
-        """Stop watching a descriptor."""
         self._poller.unsubscribe(descriptor)
 
     def poll(self, timeout: float) -> None:
-        """Wait for the network, unless there is work left to do at once."""
+        """Poll the network, without blocking if the `before` hook reports pending work."""
         self._poller.poll(0.0 if self._before() else timeout)
         self._after()

@@ -1,7 +1,7 @@
-"""Where to wait for a linearizable read: the read index of Ongaro's thesis, section 6.4.
+"""Linearizable reads with a read index (Ongaro's thesis, section 6.4).
 
-The leader notes its commit index, then makes sure that it still led after the question came: a
-majority must answer a message sent afterwards. No clock is trusted.
+The leader records its commit index, then confirms its leadership: a quorum must respond to a
+message sent after the request arrived. This does not rely on clocks.
 """
 
 from collections.abc import Callable
@@ -12,34 +12,34 @@ from croncord.raft.engine.pysyncobj_base import LEADER, Message
 from croncord.raft.engine.replicate import Replicate
 
 ReadAnswer = Callable[[int | None], None]
-"""Called once, on the engine's thread, with an index, or None when nobody could confirm one."""
+"""Called once on the engine thread with the read index, or None if it cannot be confirmed."""
 
 
 class Reads(Replicate):
-    """Read indexes, asked of the leader by any node."""
+    """Obtains read indexes from the leader, on any node."""
 
     def prepare(self) -> None:
-        """Start without questions."""
         super().prepare()
         self._unprobed: list[tuple[int, ReadAnswer]] = []
-        """How many voters must confirm (0 for a majority), answer."""
+        """(confirmations needed or 0 for a quorum, callback)."""
         self._probing: list[tuple[int, int, int, ReadAnswer]] = []
-        """Probe number, read index, voters needed, answer."""
+        """(probe number, read index, confirmations needed, callback)."""
         self._asked: dict[int, ReadAnswer] = {}
         self._questions = 0
 
     def own_term(self) -> int:
-        """Return the term that this node leads in, once it knows all that was agreed before; else 0.
+        """Return the term if this node is the leader and has committed its no-op, otherwise 0.
 
-        A decision from its own copy is as good as one after a read index, if it is appended here in that
-        term or not at all: what a newer leader agreed on meanwhile would keep that entry from being agreed.
+        A decision based on local state is then as safe as one after a read index, provided that it
+        is appended in this term or not at all. Any commit by a newer leader would prevent that
+        entry from being committed.
         """
         began = self.no_op_index
         knows_all = began is not None and began <= self.commit_index
         return self.term if self.role == LEADER and knows_all else 0
 
     def ask_read_index(self, answer: ReadAnswer) -> None:
-        """Find an index whose application makes a read linearizable. On the engine's thread."""
+        """Request the index to wait for before a linearizable read. Engine thread only."""
         if self.role == LEADER:
             self._unprobed.append((0, answer))
         elif self.leader is not None and self.leader in self.connected:
@@ -50,11 +50,11 @@ class Reads(Replicate):
             answer(None)
 
     def ask_confirmation(self, answer: ReadAnswer, *, needed: int) -> None:
-        """As leader, have this many voters (this one included) confirm that it still leads."""
+        """Confirm leadership with `needed` voters, including this node. Leader only."""
         self._unprobed.append((needed, answer))
 
     def tick(self, timeout: float) -> None:
-        """Start the round trip for new questions, answer those whose round trip is over."""
+        """Start a probe for new read requests, and complete the confirmed ones."""
         self._start_probe()
         self._finish_probes()
         super().tick(timeout)
@@ -63,7 +63,7 @@ class Reads(Replicate):
         if not self._unprobed or self.role != LEADER:
             return
         if self.no_op_index is None or self.commit_index < self.no_op_index:
-            return  # what earlier leaders committed is not known yet
+            return  # the commits of earlier leaders are not known yet
         self.probe += 1
         self._probing += [
             (self.probe, self.commit_index, needed, answer) for needed, answer in self._unprobed
@@ -92,7 +92,6 @@ class Reads(Replicate):
             answer(None)
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Answer questions of other nodes, and take their answers."""
         if message["type"] == "read":
             self._on_read(node, message["id"])
         elif message["type"] == "read_index":
@@ -113,7 +112,7 @@ class Reads(Replicate):
             reply(None)
 
     def leader_changed(self) -> None:
-        """Questions to the earlier leader are lost."""
+        """Fail the read requests that were sent to the previous leader."""
         asked, self._asked = self._asked, {}
         for answer in asked.values():
             answer(None)

@@ -1,9 +1,9 @@
-"""Taking a voter out of the group, whoever asks and whoever leads.
+"""Voter removal, which any node can request and which can target the leader.
 
-A removed node gets no entries any more, so it does not read in the log that it was removed. It asks
-for pre-votes, which nobody grants while a leader is heard, and so learns from the leader to keep
-quiet. Where the agreed state decides who is in (`roster`), the leader makes the voters follow it,
-and everybody refuses the connections of a removed disk, telling it why.
+A removed node receives no more entries, so it never sees its own removal in the log. Its pre-votes
+are denied while there is a leader, and the leader responds that it was removed. If the replicated
+state defines the membership (`roster`), the leader adjusts the voters to match. All nodes then
+reject connections from a removed disk and give the reason.
 """
 
 from pysyncobj.node import Node
@@ -14,19 +14,18 @@ from croncord.raft.engine.transfer import Transfer
 from croncord.state.roster import Roster
 
 FOLLOW_SECONDS = 0.2
-"""How often a leader looks whether somebody is to be taken out."""
+"""Interval at which the leader checks for voters to remove."""
 
 
 class Removal(Joining, Transfer):
-    """Removal of voters. A leader that is to go hands leadership over first."""
+    """Removes voters. A leader that is being removed first transfers leadership."""
 
     def prepare(self) -> None:
-        """Start without having looked."""
         super().prepare()
         self._followed_at = 0.0
 
     def follow_roster(self, roster: Roster) -> None:
-        """Take over what the agreed state says about who is in."""
+        """Adopt the membership, addresses and feature level from the replicated state."""
         self.roster = roster
         self.transport.addresses = roster.addresses
         self.transport.level = roster.level
@@ -34,7 +33,6 @@ class Removal(Joining, Transfer):
         self._refuse_removed()
 
     def members_changed(self) -> None:
-        """See who is refused now."""
         super().members_changed()
         self._refuse_removed()
 
@@ -43,7 +41,7 @@ class Removal(Joining, Transfer):
             self.transport.refuse(self.roster.refused(self.members()))
 
     def tick(self, timeout: float) -> None:
-        """As leader, take out whom the agreed state has removed, one at a time."""
+        """On the leader, remove the voters that the replicated state has removed, one at a time."""
         if self.role == LEADER and self.roster is not None:
             now = self.now()
             if now - self._followed_at > FOLLOW_SECONDS:
@@ -53,7 +51,7 @@ class Removal(Joining, Transfer):
         super().tick(timeout)
 
     def ask_removal(self, name: str) -> None:
-        """Begin a removal, here or at the leader; ask again until it is in effect."""
+        """Start a removal, locally or via the leader. Call it repeatedly until it takes effect."""
         leads_itself = self.me is not None and name == self.me.id
         if self.role != LEADER:
             if self.leader is not None:
@@ -66,7 +64,6 @@ class Removal(Joining, Transfer):
                 self.request_change("rem", name, addresses[name])
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take requests of other nodes."""
         if message["type"] == "remove":
             if self.role == LEADER:
                 self.ask_removal(message["name"])
@@ -83,7 +80,7 @@ class Removal(Joining, Transfer):
             super().on_message(node, message)
 
     def _tell_if_removed(self, node: Node) -> None:
-        """Tell a former voter that its removal is agreed: nobody else will."""
+        """Notify a former voter that its removal is committed, since it gets no more entries."""
         settled = self.change_index is None or self.commit_index >= self.change_index
         if self.role == LEADER and settled and node not in self.peers:
             self.send(node, {"type": "removed", "term": self.term})

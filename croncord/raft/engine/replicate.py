@@ -1,8 +1,8 @@
-"""The leader's side of replication: what is sent, and what an answer proves.
+"""Leader side of log replication: sending entries and processing responses.
 
-Scenarios s3 (answers without a term count for another one), s18 (large entries in a broken chunk
-protocol) and s21 (a late success takes a follower back in time). pysyncobj also copies the tail of
-the log for every message and has no flow control; this does neither.
+Fixes scenarios s3 (responses without a term count for another term), s18 (a broken chunk protocol
+for large entries) and s21 (a late success resets a follower's progress). Unlike pysyncobj, it has
+flow control and does not copy the log's tail for every message.
 """
 
 from typing import Final
@@ -13,31 +13,30 @@ from croncord.raft.engine.pysyncobj_base import LEADER, Message, PySyncObjBase
 
 MESSAGES_PER_ROUND: Final = 32
 UNSENT_BYTES_MAX: Final = 4 * 1024 * 1024
-"""A node that has this much waiting in its connection gets no more until it reads."""
+"""Nothing more is sent to a node while its connection has this much unsent data."""
 
 
 class Replicate(PySyncObjBase):
-    """Sends within bounds; believes answers of its own term only."""
+    """Sends entries with flow control, and accepts only responses from the current term."""
 
     def prepare(self) -> None:
-        """Start without a sent commit index and without probes."""
         super().prepare()
         self.sent_commit = 0
         self.probe = 0
-        """Number of the newest round trip that somebody waits for; echoed by followers."""
+        """Sequence number of the newest leadership probe. Followers echo it."""
         self.probed: dict[Node, int] = {}
         self._next_appends = 0.0
 
     def tick(self, timeout: float) -> None:
-        """Move the commit index before pysyncobj would, one entry after the other."""
+        """Advance the commit index before pysyncobj does so one entry at a time."""
         if self.role == LEADER:
             self._advance_commit()
         super().tick(timeout)
 
     def _advance_commit(self) -> None:
-        """Commit what a majority has on its disks, if it ends in an entry of this term.
+        """Commit the newest entry that a quorum has on disk, if it is from this term.
 
-        The own log was synced just before (`durable`), so it counts as a whole.
+        `Durable` has just synced the local log, so all of it counts.
         """
         log = self.log
         others_needed = (len(self.peers) + 1) // 2
@@ -51,14 +50,13 @@ class Replicate(PySyncObjBase):
             self.commit_index = index
 
     def become_leader(self) -> None:
-        """Begin a term: the silence of the past proves nothing."""
+        """Reset the probes and observer response times for the new term."""
         self.probed = {}
         super().become_leader()
         for node in self.observers:
             self.last_response[node] = self.now()
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take answers over from pysyncobj."""
         if message["type"] == "next_node_idx":
             self._on_answer(node, message)
         else:
@@ -76,14 +74,14 @@ class Replicate(PySyncObjBase):
         answered = message["next_node_idx"]
         if message["reset"]:
             resume = max(1, min(answered, self.log.last_index + 1))
-            # A reset may be older than a success: what was acknowledged stays acknowledged.
+            # A reset may be older than a success, so never go below the acknowledged index.
             self.next_index[node] = max(resume, self.match_index[node] + 1)
         elif message["success"] and answered - 1 <= self.log.last_index:
             self.match_index[node] = max(self.match_index[node], answered - 1)
             self.next_index[node] = max(self.next_index[node], answered)
 
     def send_appends(self) -> None:
-        """Send every connected node what it lacks, or a heartbeat."""
+        """Send each connected node its missing entries or a heartbeat."""
         self._SyncObj__newAppendEntriesTime = self.now() + self.conf.appendEntriesPeriod
         self.sent_commit = self.commit_index
         for node in self.peers | self.observers:
@@ -93,10 +91,10 @@ class Replicate(PySyncObjBase):
                 self._send_to(node)
 
     def send_news(self) -> None:
-        """Send what is unsent. That an errand is agreed is told to its node alone.
+        """Send unsent entries and commit updates. An `Errand`'s commit goes only to its node.
 
-        The others would all apply it while that one starts a script; they hear of it with the next append,
-        read or heartbeat.
+        Otherwise all nodes would apply it while that node is starting a script. They learn of it
+        with the next append, read or heartbeat.
         """
         if (node := self._errand_runner()) is not None:
             self.sent_commit = self.commit_index
@@ -111,7 +109,7 @@ class Replicate(PySyncObjBase):
         return next((node for node in self.connected if node.id == errand.node), None)
 
     def heading(self) -> Message:
-        """Return what every append carries."""
+        """Return the fields common to all append messages."""
         return {
             "type": "append_entries",
             "term": self.term,
@@ -152,11 +150,11 @@ class Replicate(PySyncObjBase):
         }
 
     def send_snapshot(self, node: Node) -> None:
-        """Send a part of the snapshot to a node that lacks entries we no longer keep."""
+        """Send part of the snapshot to a node that needs compacted entries."""
         self.send(node, self.heading())
 
     def abandon_transfer(self, node: Node) -> None:
-        """Forget how far a snapshot transfer got."""
+        """Discard the progress of a snapshot transfer."""
 
     def has_unsent(self) -> bool:
         """Whether a connected node lacks entries or the newest commit index."""
@@ -168,7 +166,7 @@ class Replicate(PySyncObjBase):
         )
 
     def hears_majority(self) -> bool:
-        """Whether a majority answered within an election timeout."""
+        """Check whether a quorum responded within an election timeout."""
         since = self.now() - self.conf.raftMaxTimeout
         heard = 1 + sum(self.last_response.get(node, 0.0) > since for node in self.peers)
         return self.majority(heard)

@@ -1,12 +1,12 @@
-"""A disk that went back in time: a machine was restored from a snapshot, or an old copy put in place.
+"""Detects a rolled-back disk, such as a restored VM snapshot or an old data directory.
 
-Its node has forgotten entries that it acknowledged and votes that it gave, and cannot know that by itself.
-The leader knows how far it had come, so it says so with every message. A node that holds less takes no part
-until it is safe, as one whose disk was wiped (see `bootstrap`), and keeps what it has: all that was agreed.
+Such a node has lost acknowledged entries and votes, and cannot detect that itself. The leader
+therefore includes the node's acknowledged index in every append. A node whose log is shorter keeps
+its entries but stops participating until it is readmitted, like a wiped node (see `Bootstrap`).
 
-The leader also tells everybody, once a second, what each voter holds of what was agreed. So the next leader
-knows it too. What nobody remembers cannot be noticed: the last second before a leader is lost, everything when
-all others have been restarted, and what a node has forgotten when it is asked for its vote first.
+Once a second, the leader also broadcasts how much of the committed log each voter has, so that the
+next leader knows it too. A rollback goes undetected if it affects only the last second before the
+leader was lost, if all other nodes have restarted, or if the node is asked for its vote first.
 """
 
 import logging
@@ -23,37 +23,36 @@ _TELL_SECONDS = 1.0
 
 
 class Rollback(Bootstrap):
-    """Tells each voter what it acknowledged; a voter that holds less begins anew."""
+    """Sends each voter its acknowledged index. A voter with a shorter log must be readmitted."""
 
     def prepare(self) -> None:
-        """Start without a memory of the others."""
         super().prepare()
         self.rolled_back = False
-        """Whether this node's disk went back in time, as was found in this life of the process or before."""
+        """Whether a rollback of this node's disk was detected, by this process or an earlier
+        one."""
         self._acknowledged: dict[str, int] = {}
-        """The newest entry that each voter said it has on its disk: to this leader in its term, or as the
-        last leader told, of what was agreed."""
+        """Each voter's newest acknowledged index: from this leader's term, or the committed part as
+        reported by the previous leader."""
         self._told_at: dict[Node, float] = {}
 
     def recover(self) -> None:
-        """Remember what was found and not made up for yet."""
         super().recover()
         self.rolled_back = self.log.rolled_back
 
     def become_leader(self) -> None:
-        """Go by what earlier leaders heard, but for what was not agreed: that may have been cut since."""
+        """Keep only committed acknowledgements, since other entries may have been truncated."""
         self._acknowledged = self._held()
         self._told_at = {}
         super().become_leader()
 
     def _held(self) -> dict[str, int]:
-        """Return how much of what is agreed each voter has on its disk, this node included."""
+        """Return the newest committed index that each voter has on disk, including this node."""
         agreed = self.commit_index
         held = {name: min(index, agreed) for name, index in self._acknowledged.items()}
         return held if self.me is None else {**held, self.me.id: agreed}
 
     def send(self, node: Node, message: Message) -> None:
-        """Say with all that a leader sends how far the receiver had come, and at times also the others."""
+        """Add the recipient's acknowledged index to appends, and periodically those of all voters."""
         if message["type"] in _APPENDS:
             message = {**message, "acknowledged": self._acknowledged.get(node.id, 0)}
             now = self.now()
@@ -70,14 +69,14 @@ class Rollback(Bootstrap):
             reached = self.match_index.get(node, 0)
             self._acknowledged[node.id] = max(self._acknowledged.get(node.id, 0), reached)
         else:
-            self._acknowledged.pop(node.id, None)  # it knows, or is another disk
+            self._acknowledged.pop(node.id, None)  # it detected the rollback, or has a new disk
 
     def _accept_leader(self, node: Node, message: Message) -> bool:
-        """Compare what is here with what the leader was told."""
+        """Compare the local log with the index that this node acknowledged to the leader."""
         accepted = super()._accept_leader(node, message)
         if accepted and "held" in message:
             self._acknowledged = message["held"]
-        acknowledged = message.get("acknowledged", 0)  # an older release tells none
+        acknowledged = message.get("acknowledged", 0)  # older releases omit the key
         if accepted and acknowledged > self.log.last_index and self.is_founded():
             _log.error(
                 "this node acknowledged Raft entry %d, but its journal ends at entry %d: its data was rolled back, "

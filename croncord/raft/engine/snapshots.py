@@ -1,9 +1,9 @@
-"""Snapshots in the log's life: restoring at start, dropping what they cover, sending, installing.
+"""Raft snapshots: restore at startup, log compaction, sending and installation.
 
-Scenarios s8 (a dump newer than the journal throws acknowledged entries away), s11 (a corrupt dump
-gives an empty node that leads), s19 (an observer's dump) and pysyncobj's fork. The transfer is in
-bounded chunks with a window; the receiver names the offset it wants next, so it resumes after a
-lost connection. Received bytes are verified before they replace anything, and replace everything.
+Fixes scenarios s8 (a dump newer than the journal discards acknowledged entries), s11 (a corrupt
+dump produces an empty leader) and s19 (an observer's dump), and avoids pysyncobj's fork. Transfers
+use bounded chunks with a sliding window. The receiver reports the next offset, so a transfer
+resumes after a lost connection. A received snapshot is verified before it replaces the whole state.
 """
 
 from typing import Any
@@ -22,7 +22,7 @@ STALLED_SECONDS = 5.0
 
 
 class _Sending:
-    """How far a transfer to one node got."""
+    """Progress of a snapshot transfer to one node."""
 
     def __init__(self, reader: SnapshotReader, now: float) -> None:
         self.reader = reader
@@ -32,24 +32,24 @@ class _Sending:
 
 
 class Snapshots(Replicate, Membership):
-    """Snapshots are bytes with a position; what is in them is the machine's business."""
+    """Handles snapshots as opaque bytes with a log position."""
 
     entries_kept: int = 5000
-    """Entries kept behind a snapshot, so that a short absence costs no transfer."""
+    """Log entries kept before a snapshot, so that a briefly absent node needs no snapshot
+    transfer."""
 
     def prepare(self) -> None:
-        """Start without transfers."""
         super().prepare()
         self._sending: dict[Node, _Sending] = {}
 
-    # -- at start ----------------------------------------------------------------------------
+    # Startup
 
     def recover(self) -> None:
-        """Bring snapshot, log and membership together, or refuse to start."""
+        """Reconcile the snapshot, log and membership. Raises StoreError if they conflict."""
         super().recover()
         stored = self.snapshots.load()
         log = self.log
-        last = log.first_index  # 1 on a founder, 0 on a node that has nothing yet
+        last = log.first_index  # 1 on a founding node, 0 on an empty joiner
         founders = self.founding_members()
         if stored is not None:
             meta, state = stored
@@ -82,22 +82,22 @@ class Snapshots(Replicate, Membership):
                 hint="The snapshot or the journal was restored from a backup. Move this node's raft directory away "
                 "and start the node again. It copies all data from the other nodes.",
             )
-        # The log ends before the snapshot, or in entries that were never agreed: a crash between
-        # installing it and resetting the log.
+        # The log ends before the snapshot or in uncommitted entries, because the node crashed
+        # between installing the snapshot and resetting the log.
         log.replace(self._stand_ins(meta))
 
     @staticmethod
     def _stand_ins(meta: SnapshotMeta) -> list[tuple[bytes, int, int]]:
-        """Entries in place of those that a snapshot covers: their terms still matter."""
+        """Return placeholders for the snapshot's last two entries, whose terms are still needed."""
         return [(NO_OP, meta.index - 1, meta.previous_term), (NO_OP, meta.index, meta.term)]
 
-    # -- making one --------------------------------------------------------------------------
+    # Creating
 
     def take_snapshot(self, index: int, encode: Any) -> bool:
-        """Write a snapshot of the state as of `index`; `encode()` gives its bytes, elsewhere.
+        """Start writing a snapshot of the state at `index`. `encode` runs on another thread.
 
-        Returns False when one is being written or was received, or the index is no longer in the
-        log.
+        Returns False if a snapshot is being written or verified, or if the index is no longer in
+        the log.
         """
         entry, before = self.log.at(index), self.log.at(index - 1)
         if entry is None or before is None or index < 2:
@@ -114,20 +114,20 @@ class Snapshots(Replicate, Membership):
         return True
 
     def compact(self) -> None:
-        """Once a snapshot is on the disk, drop what lies far enough behind it."""
+        """Drop old entries once a snapshot is on disk, and install any received snapshot."""
         written = self.snapshots.poll_written()
         if written is not None:
             drop = written - max(self.entries_kept, 1) - self.log.first_index
             self.log.deleteEntriesTo(drop)
         self._install_received()
 
-    # -- sending -----------------------------------------------------------------------------
+    # Sending
 
     def send_snapshot(self, node: Node) -> None:
         """Send the next chunks, at most a window ahead of what was acknowledged."""
         sending = self._sending.get(node)
         if sending is not None and sending.reader.index < self.next_index.get(node, 0):
-            self.abandon_transfer(node)  # it has that one, and lags again
+            self.abandon_transfer(node)  # the node has that snapshot and has fallen behind again
             sending = None
         if sending is None:
             reader = self.snapshots.open_reader()
@@ -141,7 +141,7 @@ class Snapshots(Replicate, Membership):
             sending.sent, sending.moved_at = sending.wanted, self.now()
             if sending.wanted >= sending.reader.size:
                 sending.sent = sending.wanted = (
-                    0  # it has everything, but its word that it is installed was lost
+                    0  # all bytes arrived, but the install confirmation was lost
                 )
         reader = sending.reader
         limit = min(sending.wanted + WINDOW_CHUNKS * CHUNK_BYTES, reader.size)
@@ -167,13 +167,12 @@ class Snapshots(Replicate, Membership):
             sending.sent += len(data)
 
     def abandon_transfer(self, node: Node) -> None:
-        """Forget a transfer; the receiver says where to resume."""
+        """Discard the transfer's progress. The receiver reports where to resume."""
         sending = self._sending.pop(node, None)
         if sending is not None:
             sending.reader.close()
 
     def become_leader(self) -> None:
-        """Begin transfers afresh."""
         for node in list(self._sending):
             self.abandon_transfer(node)
         super().become_leader()
@@ -195,10 +194,9 @@ class Snapshots(Replicate, Membership):
         elif node in self.connected:
             self.send_snapshot(node)
 
-    # -- receiving ---------------------------------------------------------------------------
+    # Receiving
 
     def on_message(self, node: Node, message: Message) -> None:
-        """Take the transfer's messages."""
         if message["type"] == "snapshot":
             if self._accept_leader(node, message):
                 self._on_chunk(node, message)
@@ -208,7 +206,7 @@ class Snapshots(Replicate, Membership):
             super().on_message(node, message)
 
     def on_append(self, node: Node, message: Message) -> None:
-        """While a received snapshot is being verified, only confirm that we hear the leader."""
+        """While a received snapshot is being verified, treat appends as heartbeats only."""
         if self.snapshots.is_verifying:
             self.ack(node, message)
         else:
@@ -216,7 +214,7 @@ class Snapshots(Replicate, Membership):
 
     def _on_chunk(self, node: Node, message: Message) -> None:
         if message["index"] <= self.commit_index:
-            # Nothing new for us: say what we have instead.
+            # Already committed here, so acknowledge the snapshot instead of receiving it.
             self.ack(node, message, next_index=message["index"] + 1, success=True)
             return
         if self.snapshots.is_verifying:
@@ -237,9 +235,9 @@ class Snapshots(Replicate, Membership):
         )
 
     def _install_received(self) -> None:
-        """Replace log, membership and state by a snapshot that was received and verified."""
+        """Replace the log, membership and state with a received and verified snapshot."""
         if self.snapshots.is_writing:
-            return  # an older one of our own, which would take the place of the received one
+            return  # the older local snapshot would overwrite the received one
         received = self.snapshots.poll_received()
         if received is None:
             return

@@ -1,8 +1,9 @@
-"""A node whose event loop is stalled does not lead.
+"""Moves leadership away from a node whose event loop is stalled.
 
-The scheduler runs on the event loop, and heartbeats come from the consensus thread. Without these rules, a
-leader with a stalled loop would stay leader and schedule nothing. They need no new message, so they work
-with peers of every release. Times are multiples of the longest election timeout, 2 s by default.
+The scheduler runs on the event loop, but heartbeats come from the consensus thread, so a stalled
+leader would otherwise stay leader and schedule nothing. These rules need no new message type, so
+they work with peers of every release. Times are multiples of the longest election timeout, 2 s by
+default.
 """
 
 import logging
@@ -16,9 +17,11 @@ from croncord.raft.engine.transfer import Transfer
 
 STALL_TIMEOUTS: Final = 1.5
 RETRY_TIMEOUTS: Final = 1.5
-"""Between two attempts. An attempt takes one timeout, during which the leader accepts no commands."""
+"""Interval between transfer attempts. Each takes one timeout, during which the leader accepts no
+commands."""
 LEADERLESS_TIMEOUTS: Final = 5
-"""After this time a stalled node campaigns after all: it may be the only one with the newest entries."""
+"""After this long without a leader, a stalled node campaigns anyway, since only it may have the
+newest entries."""
 DOUBLINGS_MAX: Final = 4
 CALM_SECONDS: Final = 600.0
 """After this time without a stall, earlier transfers no longer delay the next one."""
@@ -30,13 +33,13 @@ class Stalls(Votes, Transfer):
     """Transfers leadership away from a stalled node, and keeps the node from taking it back."""
 
     def prepare(self) -> None:
-        """Start with a responsive loop."""
         super().prepare()
         self.loop_lag_seconds = 0.0
-        """How long the event loop has not responded; set by the owner of the engine."""
+        """How long the event loop has not responded. Set by the engine's owner."""
         self.stall_transfers = 0
         self._doublings = 0
-        """Each transfer doubles the stall that the next one needs, in case every leader stalls."""
+        """Each transfer doubles the stall threshold for the next one, in case every leader
+        stalls."""
         self._stalled_at = self._retry_at = 0.0
         self._leader_heard_at = self.now()
         self._is_resigning = False
@@ -46,7 +49,7 @@ class Stalls(Votes, Transfer):
         return seconds
 
     def tick(self, timeout: float) -> None:
-        """As leader, transfer leadership while the loop is stalled."""
+        """On the leader, transfer leadership while the event loop is stalled."""
         now = self.now()
         if self.leader_is_heard():
             self._leader_heard_at = now
@@ -76,7 +79,7 @@ class Stalls(Votes, Transfer):
         )
 
     def may_campaign(self) -> bool:
-        """Refuse while the loop is stalled, unless no other node gets elected."""
+        """Do not campaign while the event loop is stalled, unless no other node gets elected."""
         leaderless_seconds = self.now() - self._leader_heard_at
         return super().may_campaign() and (
             self.loop_lag_seconds < self._stall_seconds()
@@ -84,6 +87,6 @@ class Stalls(Votes, Transfer):
         )
 
     def _on_timeout_now(self, node: Node, message: Message) -> None:
-        """Decline leadership already at a shorter lag, so that nodes that stall together keep their leader."""
+        """Decline at a lower lag threshold, so that nodes that stall together keep their leader."""
         if self.loop_lag_seconds < self.conf.raftMinTimeout:
             super()._on_timeout_now(node, message)

@@ -1,7 +1,7 @@
-"""Handing leadership over, so that a planned stop costs no election timeout.
+"""Leadership transfer, so that a planned stop does not cost an election timeout.
 
-Ongaro's thesis, section 3.10: the leader stops taking commands, waits until the chosen node has
-everything, and asks it to start an election at once.
+As in Ongaro's thesis, section 3.10, the leader stops accepting commands, waits until the chosen
+node has caught up, and asks it to start an election immediately.
 """
 
 from collections import Counter
@@ -16,16 +16,15 @@ class Transfer(Proposals):
     """Leadership transfer."""
 
     def prepare(self) -> None:
-        """Start without a transfer."""
         super().prepare()
         self._heir: Node | None = None
         self._asked_heir = False
         self._transfer_deadline = 0.0
         self._declined: Counter[Node] = Counter()
-        """How often each follower did not take over since this node became leader."""
+        """Failed transfers to each follower since this node became leader."""
 
     def hand_leadership_over(self) -> bool:
-        """Begin a transfer to the best follower; False when there is none or nothing to hand."""
+        """Start a transfer to the best follower. Returns False if not leader or there is none."""
         candidates = [node for node in self.peers if node in self.connected]
         if self.role != LEADER or not candidates:
             return False
@@ -47,7 +46,7 @@ class Transfer(Proposals):
         self.accepts_commands = True
 
     def tick(self, timeout: float) -> None:
-        """Ask the heir as soon as it has everything; resume when it does not take over."""
+        """Prompt the successor once it has caught up, and cancel the transfer on timeout."""
         if self.role != LEADER:
             self._declined.clear()
             self.end_transfer()

@@ -1,1 +1,1 @@
-"""The network between nodes: handshake, sealed frames, messages."""
+"""The Raft network protocol: handshake, encrypted frames and messages."""

@@ -1,8 +1,8 @@
-"""One connection between two nodes: bounded handshake, then sealed frames.
+"""A connection between two nodes: a bounded handshake, then encrypted frames.
 
-Nothing is allocated for what a stranger announces: before the proof only a greeting of at most a
-kilobyte is read, and a connection that has not proved itself in time is closed. Driven by the
-engine's poller, on the engine's thread; nothing here waits.
+Before authentication, no memory is allocated for an announced length: only a hello of at most 1 KiB
+is accepted, and a peer that does not authenticate in time is disconnected. The engine's poller
+drives the connection on the engine thread, and nothing here blocks.
 """
 
 import os
@@ -30,14 +30,14 @@ from croncord.text.os_errors import os_error_text
 
 FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
 UNSENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""A peer that lets this much pile up is disconnected."""
+"""A peer with more unsent data than this is disconnected."""
 CONNECT_SECONDS: Final = 2.0
 HANDSHAKE_SECONDS: Final = 3.0
 _RECEIVE_BYTES: Final = 256 * 1024
 _RECEIVES_PER_EVENT: Final = 16
 _HEADER: Final = struct.Struct(">I")
 _TLS_RECORDS: Final = (b"\x15\x03", b"\x16\x03")
-"""How an alert and a handshake of TLS begin."""
+"""First bytes of a TLS alert record and a TLS handshake record."""
 
 OnOpen = Callable[["Connection", Hello], Node | None]
 OnMessage = Callable[[Node, Message], None]
@@ -45,7 +45,7 @@ OnClose = Callable[["Connection", str], None]
 
 
 class Connection:
-    """A socket, its handshake, its buffers."""
+    """A socket with its handshake state and buffers."""
 
     def __init__(
         self,
@@ -66,10 +66,10 @@ class Connection:
         self._connecting = is_client
         self._theirs: Hello | None = None
         self.node: Node | None = None
-        """Who is at the other end, once that is proved."""
+        """The peer, once it is authenticated."""
         self.closed = False
         self.reads = 0
-        """How often data has arrived."""
+        """Number of reads that returned data."""
         self._received = bytearray()
         self._unsent: deque[bytes | memoryview] = deque()
         self.unsent_bytes = 0
@@ -84,15 +84,15 @@ class Connection:
 
     @property
     def peer_names(self) -> frozenset[str] | None:
-        """The nodes that the other side's certificate stands for; None without TLS."""
+        """Node names in the peer's certificate, or None without TLS."""
         return self._stream.peer_names
 
     @property
     def peer_host(self) -> str:
-        """The IP address of the other side."""
+        """The peer's IP address."""
         try:
             return str(self._socket.getpeername()[0])
-        except OSError:  # it has reset the connection
+        except OSError:  # the peer reset the connection
             return "an unknown address"
 
     def _watch(self) -> None:
@@ -121,7 +121,7 @@ class Connection:
             self.flush()
 
     def _read(self) -> None:
-        for _ in range(_RECEIVES_PER_EVENT):  # bounded: one peer cannot hold the engine's thread
+        for _ in range(_RECEIVES_PER_EVENT):  # bounded, so that one peer cannot block the engine
             try:
                 data = self._stream.recv(_RECEIVE_BYTES)
             except BlockingIOError:
@@ -205,7 +205,7 @@ class Connection:
             try:
                 self._on_message(node, message)
             except ValueError as error:
-                # A fault of ours, not of the peer's bytes: it must not pass for a bad frame.
+                # A local bug must not be mistaken for an invalid frame from the peer.
                 raise RuntimeError(f"could not handle a {message['type']} message") from error
         return True
 
@@ -224,7 +224,7 @@ class Connection:
         self.unsent_bytes += len(data)
 
     def flush(self) -> None:
-        """Hand queued bytes to the kernel, as many as it takes."""
+        """Write as many queued bytes as the socket accepts."""
         if self.closed or self._connecting:
             return
         try:
@@ -244,14 +244,14 @@ class Connection:
                     self._unsent[0] = memoryview(data)[sent:]
                     break
         except BlockingIOError:
-            pass  # the poller says when there is room again
+            pass  # the poller reports when the socket is writable again
         except OSError as error:
             self.close(_why_gone(error))
             return
         self._watch()
 
     def close(self, reason: str) -> None:
-        """Close it once; the owner is told why."""
+        """Close the connection and pass the reason to `on_close`. Idempotent."""
         if self.closed:
             return
         self.closed = True
@@ -263,5 +263,5 @@ class Connection:
 
 
 def _why_gone(error: OSError) -> str:
-    """Say what ended a connection; TLS has words of its own."""
+    """Describe why a connection ended. TLS errors have no errno and their own message."""
     return f"it disconnected: {os_error_text(error)}" if error.errno else str(error)

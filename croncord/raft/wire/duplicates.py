@@ -15,10 +15,8 @@ from croncord.raft.wire.handshake import Hello
 from croncord.state.port import RefusedCopy
 
 SIGNS_OF_LIFE: Final = 3
-"""How often the connected process must send new data before the waiting one counts as a copy.
-
-Data that a dead process left in a buffer arrives all at once.
-"""
+"""How many times the connected process must send new data before the waiting one counts as a copy.
+Data that a dead process left in a buffer arrives all at once."""
 SIGN_INTERVAL_SECONDS: Final = 0.8
 SENIORITY_SECONDS: Final = 1.0
 """How much longer a process must be known than its rival to keep its connection. Covers network delay."""
@@ -72,7 +70,7 @@ class DuplicateGuard:
     _refused: dict[str, tuple[str, float]] = field(default_factory=dict)
 
     def admit(self, hello: Hello, now: float) -> None:
-        """Record that a process has got a connection."""
+        """Record that a process was admitted."""
         self._waiting.pop(hello.disk, None)
         if self._admitted.get(hello.disk, ("", now))[0] != hello.instance:
             self._admitted[hello.disk] = (hello.instance, now)
@@ -87,7 +85,6 @@ class DuplicateGuard:
         self._reports[peer] = report
 
     def forget(self, peer: str) -> None:
-        """Discard the report of a peer that has disconnected."""
         self._reports.pop(peer, None)
 
     def rival_of(self, hello: Hello, connected: Sequence[Process]) -> Process | None:
@@ -130,7 +127,6 @@ class DuplicateGuard:
         )
 
     def note_refusal(self, name: str, origin: str, now: float) -> None:
-        """Record that a copy of a node was refused."""
         self._refused[name] = (origin, now)
 
     def refused(self, now: float) -> dict[str, RefusedCopy]:

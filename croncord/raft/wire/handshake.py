@@ -1,25 +1,23 @@
-"""How two nodes prove to each other that they know the cluster secret, and agree on keys.
+"""Mutual authentication with the cluster secret, and key agreement between two nodes.
 
-    client > server   hello: protocol, name, address, nonce, X25519 public key
-    server > client   the same, and HMAC(server key, transcript)
-    client > server   HMAC(client key, transcript)
+- Client hello: protocol, name, address, nonce, X25519 public key.
+- Server hello: the same fields, then HMAC(server key, transcript).
+- Client proof: HMAC(client key, transcript).
 
-The transcript is everything sent before. All keys come from HKDF-SHA256 over the X25519 result,
-salted with an HMAC of the transcript under the secret: whoever lacks the secret cannot answer, and
-whoever learns it later cannot read what was recorded. Both sides contribute fresh keys, so nothing
-can be replayed. After that each direction has its own ChaCha20-Poly1305 key, with a counter as
-nonce: a frame that is repeated, dropped or reordered ends the connection.
+The transcript is both hellos. All keys are the HKDF-SHA256 of the X25519 shared secret, salted with
+an HMAC of the transcript under the cluster secret. A peer without the secret cannot authenticate,
+and learning it later does not decrypt recorded traffic. Both sides use ephemeral keys, which
+prevents replay. Each direction then has its own ChaCha20-Poly1305 key with a counter nonce, so a
+repeated, dropped or reordered frame ends the connection.
 
-While the cluster secret is being changed a node accepts a second one. Who answers proves the secret
-that it uses; who called and knows that one too goes on with it.
+During secret rotation, a node accepts a second secret. The server proves the one that it uses, and
+a client that also accepts that secret continues with it. Without a secret (loopback only), hellos
+are exchanged and frames are unencrypted.
 
-Without a secret (loopback only) the hellos are exchanged and frames are plain.
-
-A node whose cluster has left level 1 names the level behind the protocol. The release a8960ff does not
-know such a protocol and keeps out; later ones compare the level with what they know.
-
-The id of the node's process follows the random bytes of the nonce. Releases up to 0.3.0 reject unknown
-fields in a hello, but accept a nonce of any length.
+Above feature level 1, the level is appended to the protocol name. Release a8960ff rejects such a
+protocol, and later releases compare the level with the one they support. The process's instance ID
+follows the random bytes of the nonce, because releases up to 0.3.0 reject unknown hello fields but
+accept a nonce of any length.
 """
 
 import hashlib
@@ -46,31 +44,31 @@ _RANDOM_BYTES: Final = 16
 
 
 class HandshakeError(Exception):
-    """The other side is no node of this cluster, or speaks another version."""
+    """The peer is not a node of this cluster, or uses another protocol version."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a node says about itself before anything is proved."""
+    """A node's first message, sent before authentication."""
 
     protocol: str
     name: str
     address: str
     sealed: bool
-    """Whether it has a cluster secret."""
+    """Whether the node has a cluster secret."""
     nonce: bytes
     public: bytes
     disk: str = ""
-    """Names the disk it keeps its journal on, so that a removed one can be told to keep out."""
+    """ID of the disk that holds the node's journal, used to reject removed nodes."""
 
     @property
     def level(self) -> int:
-        """The level of its cluster, as far as it knows."""
+        """The cluster feature level that the node reports."""
         level = self.protocol.partition(_LEVEL_MARK)[2]
         return int(level) if level.isdecimal() else 1
 
     @property
     def instance(self) -> str:
-        """The id of its process, see `duplicates`; empty for a release up to 0.3.0."""
+        """The process's instance ID (see `DuplicateGuard`). Empty for releases up to 0.3.0."""
         return self.nonce[_RANDOM_BYTES:].decode(errors="replace")
 
 
@@ -91,11 +89,11 @@ class Cipher:
         return nonce
 
     def seal(self, frame: bytes, header: bytes) -> bytes:
-        """Encrypt a frame; its length header is authenticated with it."""
+        """Encrypt a frame, with its length header as associated data."""
         return frame if self._aead is None else self._aead.encrypt(self._nonce(), frame, header)
 
     def open(self, frame: bytes, header: bytes) -> bytes:
-        """Decrypt a frame. Raises HandshakeError when it was changed, repeated or lost."""
+        """Decrypt a frame. Raises HandshakeError if it was modified, repeated or out of order."""
         if self._aead is None:
             return frame
         try:
@@ -105,7 +103,7 @@ class Cipher:
 
 
 class Handshake:
-    """One side of a handshake; pure apart from fresh random keys."""
+    """One side of a handshake. Does no I/O."""
 
     def __init__(
         self,
@@ -121,7 +119,7 @@ class Handshake:
     ) -> None:
         self._secret = secret
         self._accepted = tuple(accepted)
-        """Secrets that the other side may use instead, where that one answers."""
+        """Alternative secrets that the peer may use if it is the server."""
         self._is_client = is_client
         self._private = X25519PrivateKey.generate()
         public = self._private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
@@ -139,7 +137,7 @@ class Handshake:
         self._keys: dict[str, bytes] = {}
 
     def receive_hello(self, data: bytes) -> Hello:
-        """Read the other side's hello and derive the keys. Raises HandshakeError."""
+        """Parse the peer's hello and derive the keys. Raises HandshakeError."""
         try:
             theirs = _decoder.decode(data)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -180,13 +178,13 @@ class Handshake:
         return self._secret is not None
 
     def proof(self) -> bytes:
-        """Return what proves to the other side that this one knows the secret."""
+        """Return this side's proof that it knows the secret."""
         return self._proof_of("client" if self._is_client else "server", self._keys)
 
     def check_proof(self, proof: bytes) -> None:
         """Raise HandshakeError unless the other side knows the secret."""
         side = "server" if self._is_client else "client"
-        # Who answers has sent its own proof already, so only who called can still choose.
+        # The server has already sent its proof, so only the client can still switch secrets.
         others = self._accepted if self._is_client else ()
         for keys in (self._keys, *map(self._derive, others)):
             if hmac.compare_digest(self._proof_of(side, keys), proof):

@@ -1,7 +1,7 @@
-"""The messages between nodes: plain msgpack maps, checked field by field before anybody acts.
+"""Raft messages: msgpack maps that are validated field by field before use.
 
-pysyncobj exchanges pickles, which run code when they are read. Here a message is data only, its
-fields have the types below, and anything else ends the connection.
+pysyncobj exchanges pickles, which can execute code when loaded. These messages are data only, and
+one that does not match the types below closes the connection.
 """
 
 from collections.abc import Mapping
@@ -56,7 +56,7 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     "snapshot_at": {"term": int, "index": int, "offset": int, "gap": bool},
 }
 _MAY_HAVE: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
-"""What a leader adds since 0.2.0; see `engine.rollback`."""
+"""Optional fields that a leader sends since 0.2.0. See `Rollback`."""
 _APPEND_BODY = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 _PROCESS: Final = [str, str, str, int, int]
 """A row of `processes`; see `duplicates.Process`."""
@@ -67,12 +67,11 @@ _decoder = msgspec.msgpack.Decoder(dict[str, Any])
 
 
 def encode(message: Message) -> bytes:
-    """Return a message's bytes."""
     return _encoder.encode(message)
 
 
 def decode(data: bytes) -> Message:
-    """Read a message. Raises ValueError for anything that no node sends."""
+    """Decode and validate a message. Raises ValueError if it is invalid."""
     message = _decoder.decode(data)
     kind = message.get("type")
     fields = FIELDS.get(kind) if isinstance(kind, str) else None

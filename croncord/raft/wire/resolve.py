@@ -1,4 +1,4 @@
-"""Names to addresses without making the engine's thread wait."""
+"""Host name resolution that does not block the engine thread."""
 
 import ipaddress
 import queue
@@ -33,7 +33,7 @@ def is_loopback(address: str) -> bool:
 
 
 class Resolver:
-    """Looks host names up on a thread of its own; numeric addresses need none."""
+    """Resolves host names on a background thread. IP addresses need no lookup."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[float, Target | None]] = {}
@@ -42,7 +42,7 @@ class Resolver:
         self._thread: threading.Thread | None = None
 
     def resolve(self, address: str) -> Target | None:
-        """Return where to connect to, or None while that is not known."""
+        """Return the address family and socket address, or None if not resolved yet."""
         host, port = split_address(address)
         try:
             version = ipaddress.ip_address(host).version
@@ -71,11 +71,11 @@ class Resolver:
                 found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
                 target = (found[0][0], found[0][4])
             except OSError:
-                pass  # unknown for now: asked again with the next attempt to connect
+                pass  # retried on the next connection attempt
             self._known[address] = (time.monotonic(), target)
             self._pending.discard(address)
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the resolver thread."""
         if self._thread is not None:
             self._asked.put(None)

@@ -1,7 +1,7 @@
-"""What a connection reads and writes: a socket as it is, or TLS over it.
+"""Byte streams for Raft connections: a plain socket, or TLS over a socket.
 
-OpenSSL works on memory; only this file moves bytes between it and the socket. So it never wants to
-read in order to write, and what could not be sent stays here.
+OpenSSL uses memory buffers, and only this module moves bytes between them and the socket. A write
+therefore never needs a read, and unsent data stays buffered here.
 """
 
 import contextlib
@@ -13,9 +13,9 @@ from croncord.tls import UNTRUSTED_CODES
 from croncord.tls.node_certificate import names_in
 
 _TLS_HANDSHAKE: Final = b"\x16"
-"""No other connection begins with it: a greeting is short, so the length before it begins with 0."""
+"""Only TLS starts with this byte. A plain hello is short, so its length prefix starts with 0."""
 _SEAL_BYTES: Final = 256 * 1024
-"""So much is sealed before the kernel has taken what was sealed before."""
+"""Maximum bytes to encrypt at once. More is accepted only after the kernel has taken them."""
 
 
 class Stream(Protocol):
@@ -27,24 +27,24 @@ class Stream(Protocol):
 
     @property
     def peer_names(self) -> frozenset[str] | None:
-        """The nodes that the other side's certificate stands for; None without TLS."""
+        """Node names in the peer's certificate, or None without TLS."""
 
     @property
     def wants_to_send(self) -> bool:
-        """Whether bytes wait here for the kernel to take them."""
+        """Whether buffered bytes are waiting to be sent."""
 
     def recv(self, limit: int) -> bytes:
-        """Return what came, empty at the end. Raises BlockingIOError and other OSErrors."""
+        """Return received data, or b"" at EOF. Raises BlockingIOError, OSError."""
 
     def send(self, data: bytes | memoryview) -> int:
-        """Send some of the data; returns how much was taken. Raises BlockingIOError, OSError."""
+        """Send some data and return the byte count. Raises BlockingIOError, OSError."""
 
     def push(self) -> None:
-        """Hand to the kernel what waits here. Raises BlockingIOError when it takes no more."""
+        """Flush buffered bytes to the socket. Raises BlockingIOError if it is full."""
 
 
 class PlainStream:
-    """A socket as it is."""
+    """A socket without TLS."""
 
     is_open = True
     peer_names = None
@@ -54,11 +54,11 @@ class PlainStream:
         self.recv, self.send = sock.recv, sock.send
 
     def push(self) -> None:
-        """Nothing waits here."""
+        """Do nothing, because a plain stream has no buffer."""
 
 
 class EitherStream:
-    """The accepting end while a cluster moves to TLS: the first byte says what the caller speaks."""
+    """Server stream during a migration to TLS, which detects TLS from the first byte."""
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext) -> None:
         self._socket, self._context = sock, context
@@ -71,16 +71,16 @@ class EitherStream:
 
     @property
     def peer_names(self) -> frozenset[str] | None:
-        """The nodes that the other side's certificate stands for; None without TLS."""
+        """Node names in the peer's certificate, or None without TLS."""
         return self._stream.peer_names if self._stream else None
 
     @property
     def wants_to_send(self) -> bool:
-        """Whether bytes wait here for the kernel to take them."""
+        """Whether buffered bytes are waiting to be sent."""
         return self._stream is not None and self._stream.wants_to_send
 
     def recv(self, limit: int) -> bytes:
-        """Return what came, empty at the end. Raises BlockingIOError and other OSErrors."""
+        """Return received data, or b"" at EOF. Raises BlockingIOError, OSError."""
         if self._stream is None:
             first = self._socket.recv(1, socket.MSG_PEEK)
             is_tls = first[:1] == _TLS_HANDSHAKE
@@ -92,13 +92,13 @@ class EitherStream:
         return self._stream.recv(limit)
 
     def send(self, data: bytes | memoryview) -> int:
-        """Send some of the data; returns how much was taken. Raises BlockingIOError, OSError."""
+        """Send some data and return the byte count. Raises BlockingIOError, OSError."""
         if self._stream is None:
             raise BlockingIOError
         return self._stream.send(data)
 
     def push(self) -> None:
-        """Hand to the kernel what waits here. Raises BlockingIOError when it takes no more."""
+        """Flush buffered bytes to the socket. Raises BlockingIOError if it is full."""
         if self._stream is not None:
             self._stream.push()
 
@@ -118,19 +118,19 @@ class TlsStream:
 
     @property
     def peer_names(self) -> frozenset[str] | None:
-        """The nodes that the other side's certificate, which was verified, stands for."""
+        """Node names in the peer's verified certificate."""
         certificate = self._tls.getpeercert(binary_form=True)
         return names_in(certificate) if certificate else frozenset()
 
     @property
     def wants_to_send(self) -> bool:
-        """Whether bytes wait here for the kernel to take them."""
+        """Whether buffered bytes are waiting to be sent."""
         return bool(self._sealed or self._outgoing.pending) or (
             self._is_client and not self._is_begun
         )
 
     def recv(self, limit: int) -> bytes:
-        """Return what came, empty at the end. Raises BlockingIOError and other OSErrors."""
+        """Return received data, or b"" at EOF. Raises BlockingIOError, OSError."""
         data = self._socket.recv(limit)
         if not data:
             return b""
@@ -152,7 +152,7 @@ class TlsStream:
             if not parts:
                 raise BlockingIOError from None
         except ssl.SSLZeroReturnError:
-            pass  # it said goodbye; what came before counts
+            pass  # clean TLS shutdown; return the data before it
         return b"".join(parts)
 
     def _shake(self) -> bool:
@@ -165,7 +165,6 @@ class TlsStream:
         return True
 
     def send(self, data: bytes | memoryview) -> int:
-        """Send some of the data; returns how much was taken. Raises BlockingIOError."""
         self.push()
         if self._sealed or not self.is_open:
             raise BlockingIOError
@@ -176,7 +175,7 @@ class TlsStream:
         return len(part)
 
     def push(self) -> None:
-        """Hand to the kernel what waits here. Raises BlockingIOError when it takes no more."""
+        """Flush buffered bytes to the socket. Raises BlockingIOError if it is full."""
         if self._is_client and not self._is_begun:
             self._shake()
         self._sealed += self._outgoing.read()
@@ -185,7 +184,7 @@ class TlsStream:
             self._sealed = self._sealed[sent:]
 
     def _say_goodbye(self) -> None:
-        """Let the other side know why, if that costs nothing."""
+        """Send the pending TLS alert if that is possible without blocking."""
         with contextlib.suppress(OSError):
             self.push()
 

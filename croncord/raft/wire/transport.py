@@ -1,7 +1,7 @@
-"""The network between nodes, as pysyncobj's engine uses it: who is connected, send, receive.
+"""The pysyncobj transport: manages connections between nodes and exchanges messages.
 
-Every pair of nodes keeps one connection. The node with the greater name opens it; the other one
-does so too after a while, because the first may not know yet that it exists.
+Each pair of nodes keeps one connection. The node with the greater name opens it. The other node
+also tries after a delay, because the first may not know about it yet.
 """
 
 import logging
@@ -38,7 +38,7 @@ RETRY_SECONDS_LESSER: Final = 1.5
 """The node with the lesser name waits longer before it opens a connection."""
 PING_SECONDS: Final = 1.0
 SILENCE_SECONDS: Final = 4.0
-"""A connection over which nothing came for this long is half open."""
+"""A connection that receives nothing for this long is considered half-open."""
 REPORT_SECONDS: Final = 1.0
 """How often the connected processes are reported to the peers, besides at every change."""
 _QUIET_LOG_SECONDS: Final = 30.0
@@ -46,7 +46,7 @@ _HAS_RIVAL: Final = "it is not the only process that runs under this name"
 
 
 class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no types
-    """Sealed connections to the members, driven by the engine's own poller."""
+    """Encrypted connections to the members, driven by the engine's poller."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._accepted = accepted
         self._tls = tls
         self._without_tls: set[str] = set()
-        """Nodes to be tried without TLS next, while a cluster moves to it."""
+        """Nodes to try without TLS next, during a migration to TLS."""
         self._unreached: dict[str, tuple[str, float]] = {}
         """Why there is no connection to a node, and since when."""
         self._nodes: dict[str, Node] = {}
@@ -81,33 +81,33 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._accept_after = 0.0
         self._ticked_at = time.monotonic()
         self.disk = ""
-        """What this node says about its disk."""
+        """The disk ID that this node sends in its hello."""
         self.level = 1
-        """The cluster's level, told to whoever connects."""
+        """The cluster feature level that this node sends in its hello."""
         self._unknown_level = 0
         self.advertised = ""
-        """Where others reach this node; empty for the address it listens on."""
+        """The address that other nodes connect to. Empty means the listen address."""
         self.addresses: Mapping[str, str] = {}
-        """Where nodes are known to listen now, which may not be where the log has them."""
+        """Current node addresses, which may differ from those in the Raft log."""
         self.hints: dict[str, str] = {}
-        """Other addresses at which nodes may be: what was agreed may be from before they moved."""
+        """Alternative node addresses, for nodes that moved after their address was committed."""
         self._refused: frozenset[str] = frozenset()
         self._hellos: dict[Connection, Hello] = {}
         self._instance = instance
         self._guard = DuplicateGuard()
         self._report_at = 0.0
         self._original: Process | None = None
-        """The running process of which this one is a copy, once a peer has said so."""
+        """The process that this one duplicates, once a peer has reported it."""
 
-    # -- pysyncobj's interface ---------------------------------------------------------------
+    # pysyncobj's interface
 
     @property
     def ready(self) -> bool:
-        """Always: the port is bound by `bind`, before the engine starts."""
+        """Always true, because `bind` is called before the engine starts."""
         return True
 
     def waitReady(self) -> None:  # noqa: N802 - pysyncobj's Transport
-        """Nothing to wait for."""
+        """Do nothing, because the transport is always ready."""
 
     def addNode(self, node: Node) -> None:  # noqa: N802 - pysyncobj's Transport
         """Keep a connection to this node from now on."""
@@ -121,11 +121,12 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         connection = self._connections.get(node.id)
         if connection is not None:
             connection.flush()
-            # A node that joins hears so of the others too, until it has read the log as far as them.
+            # A joining node also drops current members temporarily, while it replays older log
+            # entries.
             connection.close("it is not in this node's list of members")
 
     def send(self, node: Node, message: Message) -> bool:
-        """Queue a message; it leaves with the next `flush`."""
+        """Queue a message for the next `flush`."""
         connection = self._connections.get(node.id)
         if connection is None or connection.closed:
             return False
@@ -135,7 +136,6 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         return not connection.closed
 
     def destroy(self) -> None:
-        """Close everything."""
         if self._listener is not None:
             self.poller.unsubscribe(self._listener.fileno())
             self._listener.close()
@@ -144,10 +144,10 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             connection.close("this node is stopping")
         self._resolver.close()
 
-    # -- more than pysyncobj knows -----------------------------------------------------------
+    # Extensions
 
     def refuse(self, disks: frozenset[str]) -> None:
-        """Have nothing to do with these disks from now on, and tell them so."""
+        """Disconnect and reject these disks, and notify them of their removal."""
         self._refused = disks
         for connection, hello in list(self._hellos.items()):
             if hello.disk in disks:
@@ -159,7 +159,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         connection.close("it was removed from the cluster")
 
     def bind(self) -> str:
-        """Listen. Returns the address with its real port. Raises ConfigError."""
+        """Start listening and return the address with the actual port. Raises ConfigError."""
         host, port = split_address(self._listen)
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         listener = socket.socket(family, socket.SOCK_STREAM)
@@ -183,7 +183,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._to_flush.popleft().flush()
 
     def pending(self, node: Node) -> int:
-        """Bytes that wait to be sent to a node."""
+        """Return the number of unsent bytes for a node."""
         connection = self._connections.get(node.id)
         return 0 if connection is None else connection.unsent_bytes
 
@@ -198,7 +198,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             raise DuplicateMember.of(self._name, self._original.address)
 
     def on_tick(self) -> None:
-        """Open what is missing, close what is stuck, keep quiet connections alive."""
+        """Open missing connections, close stuck ones and ping idle ones."""
         self._check_may_continue()
         now = time.monotonic()
         if self._accept_after and now > self._accept_after and self._listener is not None:
@@ -215,7 +215,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._ticked_at = now
         for connection in list(self._connections.values()):
             if paused > PING_SECONDS:
-                connection.read_at += paused  # what came meanwhile is not read yet
+                connection.read_at += paused  # data that arrived during the pause is still unread
             if now - connection.read_at > SILENCE_SECONDS:
                 connection.close("it is not responding")
         if now >= self._report_at:
@@ -226,7 +226,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
                 self._dial(node, now)
 
     def keep_alive(self) -> None:
-        """Say on quiet connections that this node lives."""
+        """Ping idle connections."""
         now = time.monotonic()
         for connection in list(self._connections.values()):
             if now - connection.wrote_at > PING_SECONDS and not connection.unsent_bytes:
@@ -255,7 +255,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             sock.setblocking(False)
             sock.connect(place)
         except BlockingIOError:
-            pass  # under way
+            pass  # connection in progress
         except OSError as error:
             sock.close()
             self._complain(node.id, f"it cannot be reached: {os_error_text(error)}")
@@ -263,7 +263,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._dialling[node.id] = self._wrap(sock, self._calling(sock, node.id), is_client=True)
 
     def _next_address(self, node: Node) -> str:
-        """Return where to try it now: where it was agreed to be, or by turns where else it may be."""
+        """Return the next address to try, alternating between the committed one and the hint."""
         agreed = self.addresses.get(node.id) or node.address
         hint = self.hints.get(node.id, agreed)
         self._tries[node.id] += 1
@@ -328,7 +328,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._wrap(sock, self._answering(sock), is_client=False)
 
     def _on_open(self, connection: Connection, theirs: Hello) -> Node | None:
-        """Let a node that has proved itself replace its older connection."""
+        """Admit an authenticated node, replacing its older connection."""
         self._handshaking.discard(connection)
         expected = next((n for n, c in self._dialling.items() if c is connection), None)
         if expected is not None:
@@ -381,7 +381,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self.send(connection.node, report)
 
     def _decline_copy(self, connection: Connection, theirs: Hello, rival: Process) -> None:
-        """Close the connection. The process tries again, until its rival is known to be alive."""
+        """Close the connection. The process retries until its rival is known to be alive."""
         now = time.monotonic()
         if self._guard.is_copy(theirs, rival, now):
             origin = f"{connection.peer_host} (Raft address {theirs.address})"
@@ -412,7 +412,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         return self._guard.refused(time.monotonic())
 
     def _wrong_name(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
-        """Say what is wrong with the name that the other side gave; empty if nothing is."""
+        """Return an error message if the peer's name is not acceptable, otherwise ""."""
         if expected is not None and name != expected:
             return f"it is not at the expected address: {name} responded there instead"
         if name == self._name:
@@ -422,7 +422,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         return ""
 
     def _keeps_older(self, older: Connection, newer: Connection, their_name: str) -> bool:
-        """When both sides dialled at once, both keep the one that the greater name opened."""
+        """After simultaneous dials, keep the connection opened by the greater node name."""
         opener_is_greater = newer.is_client == (self._name > their_name)
         return not opener_is_greater and time.monotonic() - older.opened_at < SILENCE_SECONDS
 
@@ -458,7 +458,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._unreached[name] = (told, since)
 
     def _complain(self, name: str, reason: str, way: str = "to") -> None:
-        """Log once in a while why there is no connection to a node, or from a stranger."""
+        """Log a connection failure, rate-limited per node."""
         self._note_unreached(name, reason)
         if self._is_time_to_log(name):
             _log.info("no Raft connection %s %s: %s", way, name, reason)

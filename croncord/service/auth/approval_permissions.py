@@ -1,4 +1,4 @@
-"""Permission checks that keep edits, test runs and pings from taking the place of an approval."""
+"""Permission checks that stop edits, test runs and pings from bypassing approval."""
 
 from typing import Final
 
@@ -37,7 +37,7 @@ def require_deletion(caller: Caller, job: Job | None) -> None:
 
 
 def require_ping_url(caller: Caller, job: Job) -> None:
-    """Raise Forbidden unless the caller can create a ping URL, whose pings record results for the job."""
+    """Raise Forbidden unless the caller can create a ping URL, which records job results."""
     caller.require_job("edit", job.spec.tags)
     if is_reserved_for_admins(caller, job):
         raise _admins_only(job, "create a ping URL for it")

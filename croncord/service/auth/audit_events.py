@@ -33,7 +33,7 @@ class AuditEvents:
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
         self._waiting: deque[tuple[bytes, RecordEvent]] = deque()
-        """With their request IDs, so that a second attempt adds no second entry."""
+        """Each event keeps its request ID, so that a retry adds no duplicate entry."""
         self._has_waiting = asyncio.Event()
         self._recorded_at: OrderedDict[int, float] = OrderedDict()
 
@@ -76,7 +76,6 @@ class AuditEvents:
         self._has_waiting.set()
 
     async def record_download(self, caller: Caller, run: Json, what: str) -> None:
-        """Record that a log or file of a run was downloaded."""
         await self.record(
             caller,
             "run.download",

@@ -1,4 +1,4 @@
-"""Coming in: tokens, passwords, sessions, one-time links; and going out."""
+"""Authentication: API tokens, passwords, sessions and one-time links."""
 
 import hmac
 import logging
@@ -65,7 +65,7 @@ class PasswordChange(Value, frozen=True, kw_only=True):
 
 
 class AccessService:
-    """Checks callers, and lets them in and out."""
+    """Authenticates callers, and starts and ends their sessions."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class AccessService:
         *,
         policy: SecurityPolicy,
     ) -> None:
-        """`not_ready` says why this node may not know yet what the others know."""
+        """`not_ready` returns why this node's state may be out of date, or an empty text."""
         self._state_client = state_client
         self._people = people
         self._audit_events = audit_events
@@ -88,16 +88,16 @@ class AccessService:
         self._attempts = PasswordAttempts(state_client.clock)
         self.token_usage = TokenUsage(state_client)
 
-    # Coming in
+    # Authentication
 
     async def authenticate_token(self, token: str, address: str) -> Caller:
-        """Return who holds the token. Raises Unauthenticated, and NotReady when that may be wrong."""
+        """Return the token's caller. Raises Unauthenticated, or NotReady if possibly stale."""
         return _token_holder(self._token(token), address)
 
     def confirm(self, caller: Caller) -> None:
-        """Look again at what let the caller in: for requests that take time, and streams.
+        """Revalidate the caller's credentials, for long requests and streams.
 
-        Raises Unauthenticated when it has ended, Conflict when it gives them something else by now.
+        Raises Unauthenticated if they are no longer valid, and Conflict if the permissions changed.
         """
         if caller.session is None:
             return
@@ -114,7 +114,7 @@ class AccessService:
             )
 
     def maker(self, name: str, made_at: datetime) -> Caller | None:
-        """Return who made something then, with what they may by now; None when they are gone."""
+        """Return the creator of an object with current permissions; None if removed or expired."""
         agreed, now = self._state_client.state, self._state_client.now()
         kind, _, own_name = name.partition(":")
         if kind == "user":
@@ -160,11 +160,11 @@ class AccessService:
     async def sign_in(
         self, name: str, password: str, address: str, browser: str = ""
     ) -> tuple[Caller, str]:
-        """Check a password; returns who it is and the session cookie's value.
+        """Check a password. Return the caller and the session cookie value.
 
-        `browser` is what `browser_mark` gave it the last time. Raises Unauthenticated, and Throttled
-        after many failures for the name from the address, or several in that browser; NotReady where
-        no user can be known yet.
+        `browser` is the last `browser_mark` of this browser. Raises Unauthenticated; Throttled
+        after many failures for the name from the IP address, or several in that browser; and
+        NotReady before the cluster is set up.
         """
         self._people.require_passwords()
         guess = guess_of(name, address, browser, self._session_key())
@@ -180,15 +180,15 @@ class AccessService:
         return await self._sign_in(user, address, "password")
 
     def browser_mark(self, name: str) -> str:
-        """Return what a browser may keep in which that user has signed in."""
+        """Return the value that identifies a browser in which this user has signed in."""
         return browser_mark(name, self._state_client.state.session_key)
 
     async def change_password(self, caller: Caller, name: str, fields: Json) -> str:
-        """Have a user choose another password, who knows the present one: it is what proves them.
+        """Change a user's password, authenticated by the current password.
 
-        Returns the value of a new session's cookie; all sessions that there were have ended.
-        Raises Invalid, and Throttled after several wrong ones by the caller; NotFound for admins, who
-        know all users.
+        Ends all of the user's sessions and returns the cookie value of a new one. Raises Invalid,
+        and Throttled after several failures by the caller. Only admins, who can list users, get
+        NotFound.
         """
         caller.require_scope("admin")
         self._people.require_passwords()
@@ -213,10 +213,10 @@ class AccessService:
         return self._begin(changed, caller.address)[1]
 
     async def admit(self, person: Person, address: str) -> tuple[Caller, str]:
-        """Begin a session for whom an identity provider vouches; returns who and the cookie's value.
+        """Start a session for an SSO user. Return the caller and the cookie value.
 
-        The first time creates them, and what they may follows the provider at each sign-in. Raises
-        Conflict when somebody else has the name here, Invalid for a name that cannot be one.
+        The first sign-in creates the user, and each sign-in updates the permissions from the
+        provider. Raises Conflict if another user has the name, and Invalid for an invalid name.
         """
         user = self._state_client.state.user_with(person.account)
         if user is None or (user.role, user.grants) != (person.role, person.grants):
@@ -236,9 +236,9 @@ class AccessService:
         return await self._sign_in(user, address, f"SSO at {person.account.issuer}")
 
     async def sign_in_token(self, token: str, address: str) -> tuple[Caller, str]:
-        """Begin a session with what an API token may; returns who it is and the cookie's value.
+        """Start a session with an API token. Return the caller and the cookie value.
 
-        Raises Unauthenticated. Nobody guesses a token, so wrong ones are not counted.
+        Raises Unauthenticated. Tokens cannot be guessed, so failures are not rate limited.
         """
         try:
             known = self._token(token)
@@ -248,7 +248,7 @@ class AccessService:
         return await self._sign_in(known, address, "API token")
 
     def session(self, cookie: str, address: str) -> Caller | None:
-        """Return whose session the cookie is, with its CSRF token; None when it is none."""
+        """Return the cookie's caller, with its CSRF token; None if the session is invalid."""
         session = self._unseal(cookie)
         caller = self._in_session(session, address) if session else None
         if session is None or caller is None:
@@ -257,7 +257,7 @@ class AccessService:
         return replace(caller, csrf=csrf_token(session, self._state_client.state.session_key))
 
     async def end_session(self, caller: Caller, cookie: str) -> None:
-        """Make the cookie worthless on every node, wherever a copy of it may be."""
+        """Invalidate the session cookie, and any copy of it, on all nodes."""
         session = self._unseal(cookie)
         if session is not None:
             ending = ending_of(session)
@@ -272,7 +272,7 @@ class AccessService:
         return unseal(cookie, self._state_client.state.session_key, now)
 
     def _in_session(self, session: Session, address: str) -> Caller | None:
-        """Return who is in it, as long as all that began it holds: person or token, secret, and time."""
+        """Return the session's caller; None if it ended, expired or its credential changed."""
         agreed, now = self._state_client.state, self._state_client.now()
         is_ended = ending_of(session).digest in agreed.ended_sessions
         holder = self._holder(session)
@@ -301,9 +301,10 @@ class AccessService:
     # One-time links
 
     async def make_link(self, caller: Caller | None, purpose: Purpose) -> str:
-        """Make a link's secret, good once within 15 minutes; None asks for the node itself.
+        """Create the secret of a single-use link that is valid for 15 minutes.
 
-        A link that somebody made is worth nothing once they are.
+        `caller` is None if the node itself creates it. Otherwise the link is valid only while its
+        creator's credentials are.
         """
         secret = secrets.token_urlsafe(24)
         if caller is not None:
@@ -328,7 +329,7 @@ class AccessService:
         return secret
 
     def link_purpose(self, secret: str) -> Purpose:
-        """Say what an unused link is for, without using it. Raises NotFound."""
+        """Return the purpose of an unused link without consuming it. Raises NotFound."""
         link = self._state_client.state.links.get(sha256(secret))
         if link is None or link.expires_at <= self._state_client.now():
             raise NotFound(
@@ -338,7 +339,7 @@ class AccessService:
         return link.purpose
 
     async def use_link(self, secret: str, address: str) -> tuple[Caller, str]:
-        """Sign in as who made the link; returns who it is and the session cookie's value.
+        """Sign in as the link's creator. Return the caller and the session cookie value.
 
         Raises NotFound.
         """
@@ -366,7 +367,7 @@ class AccessService:
         return await self._sign_in(user, address, "setup link")
 
     def _link_maker(self, secret: str) -> User | Token | None:
-        """Return who made a link, None for a node. Raises NotFound when they could not make it now."""
+        """Return a link's creator, None for a node. Raises NotFound if no longer an admin."""
         made_by = unseal_link(secret, self._state_client.state.session_key)
         if made_by is None:
             return None
@@ -390,7 +391,7 @@ class AccessService:
         )
 
     def _session_key(self) -> bytes:
-        """Return what sessions are signed with. Raises NotReady when there is no cluster yet."""
+        """Return the session signing key. Raises NotReady before the cluster is set up."""
         key = self._state_client.state.session_key
         if not key:
             raise NotReady("the cluster is still being set up", hint="Try again in a few seconds.")
@@ -415,7 +416,7 @@ class AccessService:
 
 
 async def _check_password(name: str, user: User | None, password: str, address: str) -> bool:
-    """Whether it is the user's password; logs a failure. An unknown user takes just as long."""
+    """Verify a password and log a failure. An unknown user takes just as long."""
     if user is None or not user.password:
         await waste_time()
     elif await is_password(password, user.password):
@@ -425,7 +426,7 @@ async def _check_password(name: str, user: User | None, password: str, address: 
 
 
 def _setting_token(sha256: str, now: datetime) -> Token:
-    """Return the admin's token that the nodes' settings name, as if it were agreed."""
+    """Return the admin token from the node's settings as a `Token`."""
     role: Role = "admin"
     return Token(
         id=NODES_TOKEN, name=NODES_TOKEN, role=role, sha256=sha256, created_at=now, created_by=""

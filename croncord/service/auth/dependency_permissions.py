@@ -15,7 +15,7 @@ from croncord.state.state import ClusterState
 
 
 class DependencyRights:
-    """Decides what one change by one caller does to dependencies."""
+    """Evaluates the effect of one caller's change on dependencies."""
 
     def __init__(self, state: ClusterState, cluster: ClusterState, caller: Caller) -> None:
         """Jobs are looked up in `state`, which may be a draft; grants in `cluster`."""

@@ -77,7 +77,7 @@ def _descendants(tokens: list[Token], creator: str) -> list[Token]:
     for token in tokens:
         made_by[token.created_by].append(token)
     found = made_by.pop(creator, [])
-    for token in found:  # the list grows while it is read
+    for token in found:  # the list grows during iteration
         found.extend(made_by.pop(f"token:{token.name}", ()))
     others = (token for token in found if f"token:{token.name}" != creator)
     return sorted(others, key=lambda token: token.name)

@@ -1,4 +1,4 @@
-"""Password digests: scrypt (RFC 7914) with a salt of its own; the cost is written into each digest."""
+"""Password hashing with salted scrypt (RFC 7914). Each digest includes its cost parameters."""
 
 import asyncio
 import base64
@@ -47,7 +47,7 @@ async def hash_password(password: str, cost: Cost = _COST) -> str:
 
 
 async def is_password(password: str, stored: str) -> bool:
-    """Whether the password belongs to the digest; an unreadable digest belongs to none."""
+    """Whether the password matches the digest; False for a malformed digest."""
     try:
         kind, n, r, p, salt, digest = stored.split("$")
         wanted = base64.b64decode(digest, validate=True)
@@ -60,7 +60,7 @@ async def is_password(password: str, stored: str) -> bool:
 
 
 async def waste_time() -> None:
-    """Take as long as checking a password does, so that unknown names answer no faster."""
+    """Take as long as a password check, so that timing does not reveal unknown user names."""
     await _scrypt("", b"\0" * _SALT_BYTES, _COST)
 
 

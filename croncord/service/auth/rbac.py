@@ -1,9 +1,8 @@
-"""Who asks, and what a role, a grant and a scope allow: the one place that decides it.
+"""Role-based access control (RBAC): the one place that evaluates roles, grants and scopes.
 
-Three things narrow a caller. The *role* is for everything, unless there are *grants*: then jobs, with
-their runs and output, are reached by grants only, and what belongs to no job (nodes, the cluster,
-calendars) may be looked at. *Scopes* of a token take away from both. A job that no grant covers does
-not exist for the caller.
+A *role* applies to everything unless the caller has *grants*. With grants, jobs and their runs and
+logs are accessible only through a grant, and other resources (nodes, the cluster, calendars) are
+read-only. A token's *scopes* restrict both. A job that no grant covers is invisible to the caller.
 """
 
 from collections.abc import Collection
@@ -26,7 +25,7 @@ _GIVES = MappingProxyType(
         "admin": frozenset({"read", "run", "approve", "edit", "admin"}),
     }
 )
-"""What each scope lets a token do."""
+"""The actions that each scope allows."""
 _NEEDS: MappingProxyType[Scope, Role] = MappingProxyType(
     {
         "read": "viewer",
@@ -36,12 +35,12 @@ _NEEDS: MappingProxyType[Scope, Role] = MappingProxyType(
         "admin": "admin",
     }
 )
-"""The smallest role that each act takes."""
+"""The minimum role for each action."""
 _OPERATOR_SCOPES: tuple[Scope, ...] = ("run", "approve", "edit")
 _ACTS: MappingProxyType[Role, Scope] = MappingProxyType(
     {"viewer": "read", "operator": "edit", "admin": "admin"}
 )
-"""What is done to things that belong to no job, by the role that it takes."""
+"""The scope that corresponds to each role, for resources that belong to no job."""
 
 
 class UserForbidden(Forbidden):
@@ -50,11 +49,11 @@ class UserForbidden(Forbidden):
 
 @dataclass(frozen=True)
 class Caller:
-    """A caller whose identity was checked.
+    """An authenticated user or API token.
 
-    `name` tells the kind too: `user:ada`, `token:deploy`. `csrf` is what a browser must repeat with
-    each change; empty for callers that do not come with a cookie. `session` is what let them in: with
-    it `AccessService.confirm` looks again.
+    `name` includes the kind: `user:ada`, `token:deploy`. `csrf` is the token that a browser must
+    send with each change; it is empty without a session cookie. `AccessService.confirm` uses
+    `session` to revalidate the caller.
     """
 
     name: str
@@ -67,12 +66,12 @@ class Caller:
 
     @cached_property
     def is_limited(self) -> bool:
-        """Whether there may be jobs that do not exist for the caller."""
+        """Whether some jobs may be invisible to the caller."""
         return bool(self.grants) and not any(not grant.tags for grant in self.grants)
 
     @cached_property
     def readable_tags(self) -> frozenset[str]:
-        """The tags of which a job needs one to exist for a limited caller."""
+        """The tags of which a job needs at least one to be visible to a limited caller."""
         tags = {tag for grant in self.grants for tag in grant.tags}
         return frozenset(tag for tag in tags if self.may_job("read", [tag]))
 
@@ -81,27 +80,27 @@ class Caller:
         """Whether the caller is an admin, whatever its scopes allow."""
         return self.role == "admin" and not self.grants
 
-    # What belongs to no job
+    # Resources that belong to no job
 
     def may(self, role: Role) -> bool:
-        """Whether the caller may do what takes that role and belongs to no job."""
+        """Whether the caller has this role for resources that belong to no job."""
         own: Role = "viewer" if self.grants else self.role
         return _RANK[own] >= _RANK[role] and self._is_in_scope(_ACTS[role])
 
     def require(self, role: Role) -> None:
-        """Raise Forbidden unless the caller may do what takes that role and belongs to no job."""
+        """Raise Forbidden unless `may` is true."""
         if not self.may(role):
             raise self._refused(role, _ACTS[role])
 
     def require_scope(self, act: Scope) -> None:
-        """Raise Forbidden for a token whose scopes leave that out."""
+        """Raise Forbidden if the token's scopes do not allow the action."""
         if not self._is_in_scope(act):
             raise self._refused(self.role, act)
 
     # Jobs
 
     def may_job(self, act: Scope, tags: Collection[str]) -> bool:
-        """Whether the caller may do that to a job with those tags."""
+        """Whether the caller may perform the action on a job with these tags."""
         if not self._is_in_scope(act):
             return False
         rank = _RANK[_NEEDS[act]]
@@ -110,18 +109,18 @@ class Caller:
         return any(_RANK[grant.role] >= rank and grant.covers(tags) for grant in self.grants)
 
     def may_some_job(self, act: Scope) -> bool:
-        """Whether there can be a job to which the caller may do that."""
+        """Whether the caller may perform the action on at least one possible job."""
         roles: list[Role] = [grant.role for grant in self.grants] or [self.role]
         best = max(_RANK[role] for role in roles)
         return best >= _RANK[_NEEDS[act]] and self._is_in_scope(act)
 
     def require_some_job(self, act: Scope) -> None:
-        """Raise Forbidden unless there can be a job to which the caller may do that."""
+        """Raise Forbidden unless `may_some_job` is true."""
         if not self.may_some_job(act):
             raise self._refused(_NEEDS[act], act)
 
     def require_job(self, act: Scope, tags: Collection[str]) -> None:
-        """Raise Forbidden unless the caller may do that to a job with those tags."""
+        """Raise Forbidden unless `may_job` is true."""
         self.require_some_job(act)
         if not self.may_job(act, tags):
             role = _NEEDS[act]
@@ -137,7 +136,7 @@ class Caller:
             )
 
     def may_define(self, spec: JobSpec) -> bool:
-        """Whether the caller may say what a job like that runs: as its user, on its nodes."""
+        """Whether the caller may define this job, including its Unix user and target nodes."""
         return self.may_job("edit", spec.tags) and (
             not self.grants
             or any(grant.lets_run(spec.user, spec.target.labels) for grant in self._editing(spec))
@@ -154,7 +153,7 @@ class Caller:
         )
 
     def require_define(self, spec: JobSpec) -> None:
-        """Raise Forbidden unless the caller may say what a job like that runs."""
+        """Raise Forbidden unless `may_define` is true."""
         self.require_job("edit", spec.tags)
         if not self.may_define(spec):
             allowed = "; or ".join(grant.words() for grant in self._editing(spec))
@@ -171,9 +170,9 @@ class Caller:
         return [it for it in self.grants if it.role == "operator" and it.covers(spec.tags)]
 
     def require_some(self, role: Role) -> None:
-        """Raise Forbidden unless something that takes that role may be done: the door's first look.
+        """Raise Forbidden unless the caller may perform some action that needs this role.
 
-        The service checks what exactly.
+        This is the HTTP layer's coarse check; the service checks the exact permission.
         """
         if role == "operator":
             if not (self.may(role) or any(map(self.may_some_job, _OPERATOR_SCOPES))):

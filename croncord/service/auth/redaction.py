@@ -1,4 +1,4 @@
-"""What a limited caller is told where a job, a run or a refusal would name jobs that they do not see."""
+"""Redaction of jobs that a limited caller cannot see from jobs, runs and error messages."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -27,9 +27,9 @@ _RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
 
 
 def job_in_reach(state: ClusterState, caller: Caller, job: Job) -> Job:
-    """Return the job without those that it runs after and the caller does not see.
+    """Return the job without its dependencies on jobs that the caller cannot see.
 
-    An old version may name one that is gone: nothing says any more whose it was.
+    An old version may name a deleted job, which is hidden too because its tags are unknown.
     """
     hidden = _hidden_upstream(state, caller, job)
     if not hidden:
@@ -54,7 +54,7 @@ def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dep
 
 
 def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
-    """Return the run without those that started it or held its locks and that the caller does not see."""
+    """Return the run without references to hidden upstream runs and lock holders."""
     if not caller.is_limited:
         return run
     upstream, detail = run.upstream, run.detail
@@ -74,7 +74,7 @@ def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) 
 
 
 def text_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, text: str) -> str:
-    """Return a sentence without the ids of runs that the caller does not see."""
+    """Return the text without the IDs of runs that the caller cannot see."""
 
     def told(found: re.Match[str]) -> str:
         seen = _sees_run(state, ledger, caller, found[1])
@@ -92,7 +92,7 @@ def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) 
 def refused_in_reach(
     state: ClusterState, caller: Caller, job_id: str, spec: JobSpec | None = None
 ) -> Iterator[None]:
-    """Say what refuses a change of a job, or with no `spec` its deletion, by jobs in reach only."""
+    """Redact hidden jobs from the errors of saving a job or, without `spec`, deleting it."""
     old = state.jobs.get(job_id)
     try:
         yield
@@ -129,7 +129,7 @@ def _name(caller: Caller, job: Job | None) -> str:
 
 
 def _needed(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
-    """Refuse to delete or rename what others run after, naming those in reach."""
+    """Return the error for deleting or renaming an upstream job; it names only visible jobs."""
     seen = [user.name for user in after if sees(caller, user)]
     if not seen:
         return Conflict(

@@ -1,9 +1,9 @@
-"""Signed session cookies: nothing is stored while they are good, every node can check them.
+"""Stateless signed session cookies that any node can verify.
 
-A cookie ends with its time, when it is signed out (the cluster remembers a digest of it until then),
-when all sessions of its user are ended, when the user is removed, when the password changes, and when
-the token that signed in is revoked, rotated away or expires. One-time links are made of the same: they
-begin a session of who made them, if that person or token is still good for it.
+A session ends when it expires, on sign-out (the cluster stores a digest until the expiry), when all
+sessions of its user are revoked, when the user is removed or changes the password, and when the
+token used to sign in is revoked, rotated or expires. One-time links use the same format: they start
+a session for their creator if that user or token is still valid.
 """
 
 import base64
@@ -22,13 +22,13 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 
 def sign(value: msgspec.Struct, key: bytes, purpose: str) -> str:
-    """Return the value as text for a cookie, good for that purpose only."""
+    """Serialize and sign a cookie value, valid only for `purpose`."""
     body = _text(msgspec.json.encode(value))
     return f"{_PREFIX}{body}.{derive(key, purpose, body)}"
 
 
 def read_signed(text: str, key: bytes, purpose: str, kind: type[T]) -> T | None:
-    """Return the value that `sign` wrote; None for anything else."""
+    """Verify and decode the output of `sign`. Return None if it is invalid."""
     body, _, mac = text.removeprefix(_PREFIX).partition(".")
     sound = text.startswith(_PREFIX) and text.isascii()
     if not key or not sound or not hmac.compare_digest(mac, derive(key, purpose, body)):
@@ -42,7 +42,7 @@ def read_signed(text: str, key: bytes, purpose: str, kind: type[T]) -> T | None:
 
 
 def derive(key: bytes, purpose: str, text: str) -> str:
-    """Return 43 characters that nobody without the key can tell from the text."""
+    """Return the HMAC-SHA256 of the purpose and text as 43 base64url characters."""
     return _text(hmac.digest(key, f"{purpose}:{text}".encode(), "sha256"))
 
 
@@ -52,38 +52,38 @@ def _text(data: bytes) -> str:
 
 SESSION_SECONDS = 12 * 3600
 _CLOCKS_SECONDS = 300
-"""How far the clock of the node that made a cookie may be ahead."""
+"""Allowed clock skew of the node that issued a cookie."""
 NEVER = 2**33
-"""Later than any certificate or cookie of ours."""
+"""A Unix time later than the expiry of any certificate or cookie that CronCord issues."""
 _PURPOSE = "session"
 _LINK_PURPOSE = "link"
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a cookie says."""
+    """Payload of a session cookie."""
 
     id: str
     """Random; the CSRF token is derived from it."""
     user: str
-    """A user's name; empty for a token."""
+    """User name; empty for a token."""
     token: str = ""
-    """Id of the API token that signed in; `admin` for the one that the nodes' settings name."""
+    """ID of the API token used to sign in; `admin` for the admin token in the node settings."""
     role: Role
     expires: int
-    """Seconds since 1970."""
+    """Unix time in seconds."""
     password: str
-    """Fingerprint of the password's or token's digest at sign-in."""
+    """Fingerprint of the password or token hash at sign-in."""
 
 
 def seal(session: Session, key: bytes) -> str:
-    """Return the cookie's value."""
+    """Return the signed cookie value."""
     return sign(session, key, _PURPOSE)
 
 
 def unseal(cookie: str, key: bytes, now_seconds: float) -> Session | None:
-    """Read a cookie that we sealed and that has not expired; None for any other.
+    """Return the session of a valid, unexpired cookie, or None.
 
-    One that would be good for longer than any was made by a clock that has been set back since.
+    A cookie that outlasts the maximum lifetime is rejected: the clock that issued it was ahead.
     """
     session = read_signed(cookie, key, _PURPOSE, Session)
     if (
@@ -95,26 +95,26 @@ def unseal(cookie: str, key: bytes, now_seconds: float) -> Session | None:
 
 
 def seal_link(maker: Session, key: bytes) -> str:
-    """Return the secret of a one-time link, which says who made it."""
+    """Return the secret of a one-time link, which identifies its creator."""
     return sign(maker, key, _LINK_PURPOSE)
 
 
 def unseal_link(secret: str, key: bytes) -> Session | None:
-    """Return who made a link; None for one that a node made for itself."""
+    """Return the creator of a link; None for a link that a node created for itself."""
     return read_signed(secret, key, _LINK_PURPOSE, Session)
 
 
 def csrf_token(session: Session, key: bytes) -> str:
-    """Return what a change must repeat; only pages of ours can know it."""
     return derive(key, "csrf", session.id)
 
 
 def fingerprint(holder: User | Token) -> str:
-    """Return what changes when the password or token does, or when all sessions are ended."""
+    """Return a value that changes with the password or token, or when sessions are revoked."""
     if isinstance(holder, Token):
         text = holder.sha256
     elif holder.account is not None:
-        # Who is removed and comes again is somebody new: what was ended stays ended.
+        # A user who is removed and signs in again gets a new fingerprint: old sessions stay
+        # invalid.
         text = f"{holder.account.subject}:{holder.created_at.isoformat()}:{holder.epoch}"
     else:
         text = f"{holder.password}:{holder.epoch}" if holder.epoch else holder.password
@@ -122,7 +122,7 @@ def fingerprint(holder: User | Token) -> str:
 
 
 def session_of(holder: User | Token) -> Session:
-    """Return what lets that person or token in, as long as neither changes."""
+    """Return a session that is valid until the user's or token's fingerprint changes."""
     is_token = isinstance(holder, Token)
     return Session(
         id="",
@@ -135,14 +135,13 @@ def session_of(holder: User | Token) -> Session:
 
 
 class Ending(NamedTuple):
-    """What the cluster remembers of a session that was signed out."""
+    """Replicated record of a signed-out session."""
 
     digest: str
     until: datetime
-    """The cookie has expired then; nobody needs to remember it any more."""
+    """Expiry of the cookie, after which the record can be dropped."""
 
 
 def ending_of(session: Session) -> Ending:
-    """Return what is to be remembered when the session is signed out."""
     digest = hashlib.sha256(session.id.encode()).hexdigest()
     return Ending(digest, datetime.fromtimestamp(session.expires, UTC))

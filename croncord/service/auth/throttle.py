@@ -1,8 +1,8 @@
-"""Slowing down who guesses passwords. In memory, on each node for itself.
+"""Rate limiting of sign-in attempts, in memory on each node.
 
-Who guesses must not keep those out who know the password. So failures count for a name *from* an address,
-with room for the slips of all who share it; and a browser that signed in under that name before has a
-count of its own, which a cookie proves.
+An attacker must not be able to lock out legitimate users. Failures are therefore counted per name
+and IP address, with an allowance for shared addresses. A browser that has signed in under that name
+before proves it with a cookie and gets its own counter.
 """
 
 import hmac
@@ -18,16 +18,16 @@ from croncord.service.auth.sessions import derive
 
 FREE_FAILURES = 5
 SHARED_FREE_FAILURES = 50
-"""Of a name from an address, which may be that of a whole company."""
+"""Per name and IP address. A whole company may share one address."""
 _IPV6_SITE_BITS = 64
-"""Whoever has one address of these has them all."""
+"""One client usually controls an entire /64 network."""
 _PURPOSE = "known browser"
 LONGEST_SECONDS = 300.0
 KEYS_MAX = 10_000
 
 
 class Throttled(CronCordError):
-    """Too many requests or failed attempts; says how long to wait."""
+    """Too many requests or failed attempts. Includes the time to wait."""
 
     kind = "throttled"
 
@@ -44,18 +44,18 @@ class Throttled(CronCordError):
 
 
 def browser_mark(name: str, key: bytes) -> str:
-    """Return what a browser keeps that has signed in under that name."""
+    """Return the cookie value that marks a browser as known for that name."""
     mark = secrets.token_urlsafe(12)
     return f"{mark}.{_proof(mark, name, key)}"
 
 
 def _proof(mark: str, name: str, key: bytes) -> str:
-    told = f"{mark}:{name}".encode(errors="replace")  # both may be any bytes that somebody sent
+    told = f"{mark}:{name}".encode(errors="replace")  # both are untrusted input
     return derive(key, _PURPOSE, told.decode())
 
 
 class Guess(NamedTuple):
-    """Whose failures count together, and how many of them are free."""
+    """Key of a failure counter, and the number of failures allowed without delay."""
 
     key: str
     free: int = FREE_FAILURES
@@ -67,7 +67,7 @@ class Guess(NamedTuple):
 
 
 def guess_of(name: str, address: str, browser: str, key: bytes) -> Guess:
-    """Return with which failures an attempt to sign in counts; `browser` is its mark, if it has one."""
+    """Return the counter for a sign-in attempt. `browser` is the known-browser cookie."""
     mark, _, proof = browser.partition(".")
     if hmac.compare_digest(proof.encode(errors="replace"), _proof(mark, name, key).encode()):
         return Guess(f"browser:{mark}")
@@ -75,7 +75,7 @@ def guess_of(name: str, address: str, browser: str, key: bytes) -> Guess:
 
 
 def guess_from(address: str, name: str) -> Guess:
-    """Return with which failures an attempt counts that only has a name and where it came from."""
+    """Return the counter for an attempt identified only by name and IP address."""
     return Guess(f"{site_of(address)}:{name[:128]}", SHARED_FREE_FAILURES)
 
 
@@ -91,16 +91,16 @@ def site_of(address: str) -> str:
 
 
 class Throttle:
-    """Counts failures per key; past the free ones each further one doubles the wait up to 5 minutes."""
+    """Counts failures per key. After the free ones, each doubles the delay, up to 5 minutes."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._failures: OrderedDict[str, tuple[int, float]] = OrderedDict()
 
     def attempt(self, key: str, free: int = FREE_FAILURES) -> None:
-        """Count an attempt as failed until `succeeded` says otherwise. Raises Throttled.
+        """Count an attempt as failed until `succeeded` is called. Raises Throttled.
 
-        Counting first keeps parallel attempts from slipping past the limit.
+        Counting first stops concurrent attempts from exceeding the limit.
         """
         self.check(key)
         now = self._clock.monotonic()
@@ -121,7 +121,7 @@ class Throttle:
             raise Throttled(math.ceil(free_at - now))
 
     def succeeded(self, key: str) -> None:
-        """Forget the failures of the key."""
+        """Reset the key's failure count."""
         self._failures.pop(key, None)
 
 

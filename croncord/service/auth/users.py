@@ -1,4 +1,4 @@
-"""Who may be let in: users with passwords, tokens for programs; their roles, grants and scopes."""
+"""Users and API tokens, with their roles, grants and scopes."""
 
 import hashlib
 import secrets
@@ -30,7 +30,7 @@ from croncord.state.access_commands import (
 )
 
 NODES_TOKEN = "admin"  # noqa: S105  # a name
-"""What the token is called that the nodes' own files hold."""
+"""Name of the admin token that is stored in the nodes' own files."""
 PREFIX_CHARACTERS = 4
 _CLIENT_CLOCK_SKEW = timedelta(hours=1)
 """Clients compute `expires_at` with their own clock."""
@@ -42,7 +42,8 @@ class NewToken(Value, frozen=True, kw_only=True):
 
     name: Label
     role: Role | None = None
-    """If left out, the smallest that fills the scopes: `viewer` without any. Beside grants it must be."""
+    """Defaults to `operator` if a scope needs it, otherwise `viewer`. With grants, it must be
+    omitted or `viewer`."""
     grants: Grants | None = None
     scopes: Scopes = ()
     expires_at: datetime | None = None
@@ -53,7 +54,7 @@ class NewUser(Value, frozen=True, kw_only=True):
 
     name: Name
     role: Role | None = None
-    """`viewer` if left out; beside grants it must be."""
+    """Defaults to `viewer`. With grants, it must be omitted or `viewer`."""
     grants: Grants | None = None
     password: str
 
@@ -71,7 +72,7 @@ class UserChange(Value, frozen=True, kw_only=True):
 
 
 class PeopleService:
-    """Keeps tokens and users."""
+    """Manages users and API tokens."""
 
     def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:
         self._state_client = state_client
@@ -80,7 +81,7 @@ class PeopleService:
     # Tokens
 
     async def create_token(self, caller: Caller, fields: Json) -> Json:
-        """Create an API token; its secret is in this answer and nowhere else."""
+        """Create an API token. Only this response contains its secret."""
         caller.require("admin")
         wanted = read_fields(NewToken, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
@@ -126,13 +127,13 @@ class PeopleService:
         return _token_json(token, self._policy.expiry_of(token))
 
     def _free_name(self, name: str) -> str:
-        """Return the name, numbered if another token has it: the audit trail tells them apart."""
+        """Return the name, numbered if it is taken, so that the audit log is unambiguous."""
         taken = {token.name for token in self._state_client.state.tokens.values()} | {NODES_TOKEN}
         numbered = (f"{name[:120]} ({number})" for number in count(2))
         return next(free for free in chain([name], numbered) if free not in taken)
 
     async def rotate_token(self, caller: Caller, token_id: str) -> Json:
-        """Give a token a new secret, told in this answer only; the old one is worthless at once."""
+        """Replace a token's secret immediately. Only this response contains the new one."""
         caller.require("admin")
         secret = new_secret()
         token: Token = await self._state_client.propose(
@@ -158,7 +159,6 @@ class PeopleService:
         return {"items": items, "next_cursor": next_cursor, "total": len(found)}
 
     async def revoke_token(self, caller: Caller, token_id: str) -> None:
-        """Remove a token by id. Raises NotFound."""
         caller.require("admin")
         await self._state_client.propose(
             lambda at: RevokeToken(at=at, by=caller.name, token_id=token_id)
@@ -167,7 +167,7 @@ class PeopleService:
     # Users
 
     async def create_user(self, caller: Caller, fields: Json) -> Json:
-        """Create somebody who signs in with a password. Raises Conflict when the name is taken."""
+        """Create a user with a password. Raises Conflict if the name is taken."""
         caller.require("admin")
         user = await self.new_user(fields)
         await self._state_client.propose(
@@ -176,9 +176,9 @@ class PeopleService:
         return _user_json(user)
 
     async def change_user(self, caller: Caller, name: str, fields: Json) -> Json:
-        """Change role, grants or password of a user; a new password ends their sessions.
+        """Change a user's role, grants or password. A new password ends their sessions.
 
-        Raises NotFound, Invalid; Conflict for who signs in with an identity provider.
+        Raises NotFound, Invalid, and Conflict for an SSO user.
         """
         caller.require("admin")
         change = read_fields(UserChange, fields)
@@ -209,7 +209,6 @@ class PeopleService:
         return _user_json(changed)
 
     async def users(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
-        """Return a page of users by name."""
         caller.require("admin")
         agreed = await self._state_client.read()
         found = agreed.users.copy_entries().values()
@@ -228,7 +227,7 @@ class PeopleService:
             )
 
     def has_password(self, caller: Caller) -> bool:
-        """Whether the caller is a person who signs in with a password, by this node's own copy."""
+        """Whether the caller is a user who signs in with a password. Reads the local state."""
         kind, _, name = caller.name.partition(":")
         user = self._state_client.state.users.get(name)
         return kind == "user" and user is not None and user.account is None
@@ -239,13 +238,13 @@ class PeopleService:
         await self._state_client.propose(lambda at: RemoveUser(at=at, by=caller.name, name=name))
 
     async def end_sessions(self, caller: Caller, name: str) -> None:
-        """End all sessions of a user, in every browser; anybody may end their own. NotFound."""
+        """End all sessions of a user. Users can end their own. Raises NotFound."""
         if caller.name != f"user:{name}":
             caller.require("admin")
         await self._state_client.propose(lambda at: EndSessions(at=at, by=caller.name, name=name))
 
     async def end_all_sessions(self, caller: Caller) -> None:
-        """End all sessions and one-time links there are: everybody's, also the caller's."""
+        """Invalidate all sessions and one-time links, including the caller's."""
         caller.require("admin")
         key = secrets.token_bytes(32)
         await self._state_client.propose(
@@ -253,7 +252,7 @@ class PeopleService:
         )
 
     async def new_user(self, fields: Json) -> User:
-        """Return the user of these fields, with the password's digest. Raises Invalid."""
+        """Validate the fields and return a user with a hashed password. Raises Invalid."""
         self.require_passwords()
         wanted = read_fields(NewUser, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
@@ -269,10 +268,10 @@ class PeopleService:
 
 
 def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "viewer") -> Role:
-    """Return the role to keep beside these grants; `otherwise` where neither is given.
+    """Return the role to store with these grants; `otherwise` if neither is given.
 
-    Raises Invalid for a role that contradicts them, and for an empty list alone: whoever works grants
-    out of a list of teams means nothing by it, and not everything.
+    Raises Invalid for a role that conflicts with the grants, and for an empty list without a role.
+    A list generated from team memberships must not give access to everything when it is empty.
     """
     if grants is None:
         return role or otherwise
@@ -296,9 +295,9 @@ def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "vi
 
 
 def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) -> None:
-    """Raise Invalid for a grant whose list of tags was given and is empty, unless the person has it.
+    """Raise Invalid for a grant with an explicitly empty tag list, unless the user has it.
 
-    It would be for all jobs, and may have been worked out from a list of teams.
+    It would cover all jobs, although it may have been generated from an empty list of teams.
     """
     for said, grant in zip(fields.get("grants") or (), grants or (), strict=True):
         if "tags" in said and not grant.tags and grant not in has:
@@ -307,17 +306,16 @@ def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) ->
 
 
 def new_secret() -> str:
-    """Return a new token's secret."""
     return _TOKEN_MARK + secrets.token_urlsafe(32)
 
 
 def sha256(secret: str) -> str:
-    """Return the digest under which a secret is known."""
+    """Return the digest under which a secret is stored."""
     return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
 
 
 def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
-    """Refuse scopes that the role can never fill: somebody would wonder why nothing works."""
+    """Reject scopes that the role or grants could never allow."""
     is_operator = role != "viewer" or any(grant.role == "operator" for grant in grants)
     has: dict[Scope, bool] = {
         "read": True,

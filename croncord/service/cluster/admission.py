@@ -1,4 +1,4 @@
-"""Admits new nodes that prove a join token or the cluster secret."""
+"""Admission of new nodes that authenticate with a join token or the cluster secret."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -29,13 +29,13 @@ from croncord.state.worker_orders import members_of
 from croncord.state.workers_apply import identity_of
 
 REQUEST_WINDOW_SECONDS: Final = 300
-"""How far off the clock of a machine that joins by the cluster secret may be."""
+"""Maximum clock skew of a node that joins with the cluster secret."""
 _NEW_TOKEN = "Create a new join token on a cluster member: croncord cluster join-token"  # noqa: S105 - a hint
 _ADDRESS_CHARACTERS_MAX = 300
 
 
 def inviting(invitations: Invitations | None) -> Invitations:
-    """Return the port. Raises Forbidden on a node without a cluster secret."""
+    """Return `invitations`. Raises Forbidden on a node without a cluster secret."""
     if invitations is None:
         raise Forbidden(
             "this node has no cluster secret, so other nodes cannot join it",
@@ -45,7 +45,7 @@ def inviting(invitations: Invitations | None) -> Invitations:
 
 
 class AdmissionService:
-    """Answers join requests."""
+    """Handles join requests."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class AdmissionService:
         authority: Callable[[], str],
         ca_with_key: str,
     ) -> None:
-        """Take the ports. `authority` returns the CA certificate of a cluster that requires TLS.
+        """Store the dependencies. `authority` returns the CA certificate if TLS is required.
 
         `ca_with_key` is empty unless this node has automatic TLS.
         """
@@ -66,9 +66,9 @@ class AdmissionService:
         self._authority = authority
 
     async def admit(self, body: bytes) -> bytes:
-        """Let a machine in that proves itself; the answer is for it alone.
+        """Authenticate and admit a node. Only that node can decrypt the response.
 
-        Raises Unauthenticated, Conflict, Invalid, NoLeader.
+        Raises Unauthenticated, Forbidden, Conflict, Invalid, NoLeader.
         """
         invitations = inviting(self._invitations)
         await self._state_client.replica.barrier()
@@ -146,7 +146,7 @@ class AdmissionService:
         return request.role == "worker" and self._state_client.state.level >= 4
 
     def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
-        """Return the key that was issued for this very request, which may be a repetition."""
+        """Return the key that was issued for this request, which may be a retry."""
         name = opened.request.name
         identity = identity_of(self._state_client.state, name)
         if identity.current is None or identity.join_request != opened.sha256:
@@ -169,7 +169,7 @@ class AdmissionService:
             )
 
     def _check_role(self, opened: OpenedRequest) -> None:
-        """Refuse a worker with the token of a member, and the other way round."""
+        """Reject a worker with a member's token, and vice versa."""
         token = self._state_client.state.join_tokens.get(opened.token_id)
         role = "auto" if token is None else token.role
         is_worker = opened.request.role == "worker"
@@ -182,7 +182,7 @@ class AdmissionService:
             )
 
     def _check(self, request: JoinRequest) -> None:
-        """Refuse what could not work: names and addresses that nobody could use."""
+        """Reject an unusable name, address, TLS setup or feature level."""
         errors = list(name_errors(request.name))
         is_worker = request.role == "worker"
         errors += () if is_worker else _address_errors(request)
@@ -259,7 +259,7 @@ def host_of(field: str, text: str) -> str:
 
 
 def _reach_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldError]:
-    """Refuse to mix nodes that only their own machine can reach with others."""
+    """Yield errors for a mix of loopback and non-loopback addresses in the cluster."""
     for field in ("http", "raft"):
         mine = is_loopback(host_of(field, getattr(request, field)))
         for node in others:

@@ -1,4 +1,4 @@
-"""The cluster's level, as people see and hold it; what it means is told in `croncord.domain.feature_level`."""
+"""Viewing and holding the cluster feature level; see `croncord.domain.feature_level`."""
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.fields import write_fields
@@ -14,7 +14,7 @@ class NodeBelow(View, frozen=True, kw_only=True):
 
     name: str
     version: str
-    """Empty for one that was let in and has not come yet."""
+    """Empty for a node that was admitted but has not connected yet."""
 
 
 class LevelView(View, frozen=True, kw_only=True):
@@ -26,15 +26,14 @@ class LevelView(View, frozen=True, kw_only=True):
 
     agreed: int
     newest: int
-    """What the release of the node that answered knows."""
     held_by: str
-    """Who holds it back on purpose; empty when it rises by itself."""
+    """The user or token that holds the feature level; empty if it rises automatically."""
     nodes_below: list[NodeBelow]
-    """Who has to be upgraded before the newest level counts."""
+    """The nodes that must be upgraded before the newest feature level takes effect."""
 
 
 def level_view(state: ClusterState) -> LevelView:
-    """Return the level and what keeps it from rising."""
+    """Return the feature level and what prevents it from rising."""
     below = [] if state.level >= LEVEL else nodes_to_upgrade(state, LEVEL)
     return LevelView(
         agreed=state.level,
@@ -45,19 +44,19 @@ def level_view(state: ClusterState) -> LevelView:
 
 
 class LevelService:
-    """Holds the level back and lets it go."""
+    """Holds and releases the cluster feature level."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
 
     async def hold(self, caller: Caller) -> Json:
-        """Keep the level where it is, so that all nodes can go back to the older release."""
+        """Hold the feature level, so that all nodes can be downgraded to the older release."""
         caller.require("admin")
         await self._state_client.propose(lambda at: hold_level(at, caller.name))
         return self._view()
 
     async def release(self, caller: Caller) -> Json:
-        """Let the level rise by itself. Does nothing when nobody holds it."""
+        """Let the feature level rise automatically. Does nothing if it is not held."""
         caller.require("admin")
         if held_by(await self._state_client.read()):
             await self._state_client.propose(lambda at: release_level(at, caller.name))

@@ -1,4 +1,4 @@
-"""Creates, lists and revokes join tokens, and writes the command that uses one."""
+"""Join tokens, and the commands and settings that use them."""
 
 import json
 import shlex
@@ -107,7 +107,6 @@ class JoinTokenAnswer(JoinTokenView, frozen=True, kw_only=True):
 
 
 def token_view(token: JoinToken) -> JoinTokenView:
-    """Return a join token as admins see it."""
     return JoinTokenView(
         id=token.id,
         role=token.role,
@@ -144,7 +143,7 @@ class JoinTokenService:
         self._tls_auto = tls_auto
 
     async def create(self, caller: Caller, fields: Json) -> Json:
-        """Create a join token. Only this answer contains it. Raises Invalid."""
+        """Create a join token. Only this response contains its value. Raises Invalid."""
         caller.require("admin")
         wanted = read_fields(NewJoinToken, fields)
         if errors := list(_errors(wanted)):

@@ -1,4 +1,4 @@
-"""Removal of nodes from the cluster, and a member's change to a worker."""
+"""Removal of nodes from the cluster, and conversion of a member to a worker."""
 
 import asyncio
 from datetime import datetime
@@ -30,10 +30,10 @@ class MembershipService:
     async def remove(
         self, caller: Caller, name: str, *, force: bool = False, revoke_token: bool = False
     ) -> None:
-        """Take a node out of the cluster for good; returns when it counts nowhere any more.
+        """Remove a node permanently, and wait until it is no longer a voter.
 
-        Raises NotFound, Conflict when it has runs in hand or the others would be no majority, and
-        NotReady when it is agreed and not in effect yet.
+        Raises NotFound; Conflict if it has active runs or quorum would be lost; and NotReady if the
+        removal is committed but not yet in effect.
         """
         caller.require("admin")
         agreed = await self._state_client.read()
@@ -65,14 +65,14 @@ class MembershipService:
             await asyncio.sleep(_LOOK_SECONDS)
 
     def check_may_leave(self) -> None:
-        """Raise Conflict when the others would be no majority without this node."""
+        """Raise Conflict if the cluster would lose quorum without this node."""
         self._check_majority_without(self._name)
 
     async def become_worker(self, disk: str) -> None:
-        """Have this node's name be that of a worker whose directory has the name `disk`.
+        """Register this node as a worker whose data directory is identified by `disk`.
 
-        Its runs stay its own. The voters let go of this node, which learns that like one that is removed.
-        Raises Conflict when the others would be no majority.
+        The node keeps its runs. It is removed from the Raft group, and learns of that as a removed
+        node does. Raises Conflict if quorum would be lost.
         """
         node = (await self._state_client.read()).nodes[self._name]
         if is_worker(node):

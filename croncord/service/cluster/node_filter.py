@@ -1,4 +1,4 @@
-"""Which machines somebody asks for. Pure."""
+"""Filter for the node list. Pure."""
 
 from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple
@@ -12,18 +12,18 @@ CurrentRole = Literal["leader", "follower", "observer", "worker"]
 
 
 class NodeFilter(NamedTuple):
-    """What machines must have; what is empty lets all through."""
+    """Conditions that a node must meet. An empty condition matches all nodes."""
 
     state: tuple[str, ...] = ()
     role: tuple[str, ...] = ()
     label: str = ""
-    """`rack=a`, or several with commas between them; `rack=` is for those without that label."""
+    """Comma-separated labels such as `rack=a`. `rack=` matches nodes without that label."""
     version: str = ""
     q: str = ""
-    """Words; each is part of the name, of a label or of the version."""
+    """Search words; each must occur in the name, a label or the version."""
 
     def choose(self, nodes: Iterable[NodeView]) -> list[NodeView]:
-        """Return those that match. Raises Invalid."""
+        """Return the matching nodes. Raises Invalid."""
         try:
             labels = pairs_in(self.label).items()
         except ValueError as error:

@@ -36,7 +36,7 @@ class NodeSecretsView(View, frozen=True, kw_only=True):
 
 
 class NodeSecretsService:
-    """Answers what has to be changed if a node is compromised."""
+    """Reports what has to be changed if a node is compromised."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class NodeSecretsService:
                 "see `croncord audit --subject node:NAME`.",
             )
         latest = records[-1]
-        # An ephemeral worker joins anew at each start, so its earlier records describe it too.
+        # An ephemeral worker rejoins at each start, so its earlier records apply too.
         records = [record for record in records if record.has_deregistered or record is latest]
         known = self._known_cluster_secret(state, records)
         secrets = {secret for record in records for secret in record.secrets or ()}

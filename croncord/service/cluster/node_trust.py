@@ -78,7 +78,6 @@ class NodeTrustService:
         return await self._cluster.node(name)
 
     async def keys(self, caller: Caller, *, stale: bool = False) -> Json:
-        """Return the policy for worker credentials."""
         caller.require("viewer")
         state, vault = await self._state_client.read(stale=stale), self._vault
         policy = worker_policy(state)
@@ -110,7 +109,7 @@ class NodeTrustService:
 
 @contextmanager
 def _on_conflict(hint: str) -> Iterator[None]:
-    """Add the next step to a conflict that has none."""
+    """Add a hint to a Conflict that has none."""
     try:
         yield
     except Conflict as conflict:

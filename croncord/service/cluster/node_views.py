@@ -1,7 +1,7 @@
-"""The machines as this node sees them now.
+"""Current status of all nodes, as seen by this node.
 
-What was agreed on a node may be long over: without a leader nobody can agree that it is down. So a
-node is up when it is heard, by this node or by the leader, and what keeps it from being heard is told.
+The replicated status can be stale: without a leader, no node can be marked down. A node therefore
+counts as up if this node or the leader can reach it. Otherwise the view gives the cause.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -22,7 +22,7 @@ from croncord.state.worker_orders import is_worker
 from croncord.state.workers_apply import identity_of
 
 SILENT_SECONDS = 5.0
-"""Nodes report about once a second; the leader calls one down after as long."""
+"""Nodes report about once a second. The leader marks a node down after the same timeout."""
 
 
 class Space(View, frozen=True, kw_only=True):
@@ -42,11 +42,11 @@ class NodeView(View, frozen=True, kw_only=True):
 
     name: str
     state: str
-    """`up`, `down`, `draining`, or `joining` until it has caught up and counts."""
+    """`up`, `down`, `draining`, or `joining` until it has caught up and is a full member."""
     draining: bool
-    """Whether it is to get no new runs, also while it is down."""
+    """Whether it is drained; also set while it is down."""
     problem: str | None
-    """What keeps it from being heard by the node that answers, or by the leader; null if nothing does."""
+    """Why the responding node or the leader cannot reach it; null if it is reachable."""
     role: str
     """`leader`, `follower`, `observer`, or `worker` for one that only runs jobs."""
     http: str
@@ -66,24 +66,25 @@ class NodeView(View, frozen=True, kw_only=True):
     uptime_seconds: float | None
     running_runs: int
     open_runs: int
-    """Those that it has in hand: they run, or are about to start."""
+    """Number of assigned runs: running or about to start."""
     applied_index: int | None
     behind_seconds: float | None
-    """For how long the cluster has had something that the node has not applied yet."""
+    """Replication lag: the age of the oldest entry that the node has not applied."""
     holds_cpu: bool | None
-    """Whether runs with `limits.cpu_percent` can be given to it."""
+    """Whether it can enforce `limits.cpu_percent`."""
     groups_lack: str | None
-    """Why its runs have no control group or one that does not bound everything; `` when all is well."""
+    """Why its runs have no cgroup, or one that cannot enforce all limits; empty if there is no
+    problem."""
     daemon_user: str | None
     """The Unix user that its daemon runs as; null if it has not reported one."""
     checks: tuple[HealthCheck, ...]
-    """What the node itself finds wrong with it."""
+    """The results of the node's own health checks."""
     certificate_expires_at: Time | None
-    """When its TLS certificate ends; null without one."""
+    """Expiry of its TLS certificate; null without one."""
     log_level: str | None
-    """How much it was asked to say about itself; null when that is what its settings say."""
+    """The daemon log level override; null if the configured log level applies."""
     log_level_until: Time | None
-    """Until when; null for until it is changed back."""
+    """When the override expires; null if it does not."""
     credential: Literal["key", "cluster_secret"] | None
     key_issued_at: Time | None
     has_cluster_secret: bool | None
@@ -100,13 +101,12 @@ class Elsewhere(View, frozen=True, kw_only=True):
     """
 
     node: str
-    """Who says so."""
     leader: str | None
-    """Null when that node does not tell the name."""
+    """Null if that node does not report the name."""
 
 
 class NodeWatch:
-    """Puts together what is agreed, reported and heard of each node. Waits for nothing."""
+    """Combines each node's replicated record, reports and reachability. Does not block."""
 
     def __init__(
         self,
@@ -115,14 +115,14 @@ class NodeWatch:
         node_reports: Callable[[], Sequence[NodeReport]],
         answers: Callable[[], Mapping[str, PeerAnswer]],
     ) -> None:
-        """`answers` are those of the other nodes, asked by this one while it hears no leader."""
+        """`answers` returns the peer statuses that this node polls while it has no leader."""
         self._state_client = state_client
         self._name = name
         self._node_reports = node_reports
         self._answers = answers
 
     def views(self) -> list[NodeView]:
-        """Return all machines by name."""
+        """Return all nodes, sorted by name."""
         status = self._state_client.replica.status()
         node_reports = self._node_reports()
         heard = {report.vitals.name: report for report in node_reports}
@@ -135,7 +135,7 @@ class NodeWatch:
         return views
 
     def elsewhere(self) -> Elsewhere | None:
-        """Return who says that there is a leader, if this node hears none."""
+        """Return a peer that reports a leader, if this node has none."""
         told = {name: it.status for name, it in self._answers().items() if it.status is not None}
         led = {name: status.leader for name, status in told.items() if status.has_leader}
         if not led:
@@ -144,7 +144,7 @@ class NodeWatch:
         return Elsewhere(node=name, leader=led[name])
 
     def _nodes(self, status: ReplicaStatus) -> list[Node]:
-        """Return the agreed nodes, and without a leader also voters that were never agreed on."""
+        """Return the registered nodes and, without a leader, also unregistered voters."""
         nodes = dict(self._state_client.state.nodes.items())
         now = self._state_client.now()
         for name in () if _is_led(status) else status.members:
@@ -161,7 +161,7 @@ class NodeWatch:
         status: ReplicaStatus,
         told_seconds: float,
     ) -> str | None:
-        """Return what keeps a node from being heard; the reports are `told_seconds` old at least."""
+        """Return why a node is unreachable. `told_seconds` is the newest report's age."""
         if node.name == self._name:
             return None
         unreached = status.unreached.get(node.name)
@@ -170,7 +170,7 @@ class NodeWatch:
             refused = answer.problem if answer else ""
             return refused or (unreached.reason if unreached else None)
         is_late = seen is None or seen.age_seconds - told_seconds > SILENT_SECONDS
-        # What was reported before the connection broke says nothing of now.
+        # A report from before the connection failed is out of date.
         is_older = unreached is not None and (not seen or seen.age_seconds >= unreached.seconds)
         if not is_late and not is_older:
             return None
@@ -257,7 +257,7 @@ def _is_led(status: ReplicaStatus) -> bool:
 
 
 def _role(node: Node, status: ReplicaStatus) -> str:
-    """Return what it is to Raft now: who receives the log and does not vote observes."""
+    """Return the node's current Raft role. A member that does not vote is an observer."""
     if is_worker(node):
         return "worker"
     if node.name == status.leader:

@@ -1,4 +1,4 @@
-"""The cluster and its machines."""
+"""Cluster status and node management."""
 
 import asyncio
 import hashlib
@@ -31,7 +31,7 @@ from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
 
 LATE_SECONDS = 30
-"""From then on a tick that is not decided is a misfire, as the planner's own limit says."""
+"""An undecided tick older than this is a misfire. Matches `PlannerTimeouts.late_after_seconds`."""
 _JOBS_MAX = 100
 _AT_ONCE = 32
 _TICKS_MAX = 1000
@@ -47,17 +47,17 @@ class CatchUp(View, frozen=True, kw_only=True):
     job: str
     job_id: str
     oldest: Time | None
-    """The first tick that is not decided; None when all are."""
+    """The first undecided tick; None if there is none."""
     undecided: int
-    """Ticks that were due and are not decided; counted up to 1000."""
+    """Number of overdue undecided ticks, counted up to 1000."""
     launches: int
-    """How many of those the misfire policy will launch, as it stands now."""
+    """How many of those the misfire policy would currently run."""
     waiting: int
-    """Caught-up runs that are decided and wait for their turn."""
+    """Number of queued catch-up runs."""
 
 
 def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
-    """Return the jobs behind, those longest behind first, at most 100."""
+    """Return at most 100 jobs that are behind schedule, most overdue first."""
     behind, _ = state.due_jobs(now - timedelta(seconds=LATE_SECONDS), _JOBS_MAX)
     waiting = state.pending_catch_ups()
     jobs = {job.id: job for job in behind}
@@ -95,7 +95,7 @@ def _launches(job: Job, ticks: list[datetime], now: datetime) -> int:
 
 LABELS_MAX = 100
 LAG_MAX = 1000
-"""Commands a node may be behind and still count as caught up."""
+"""Maximum lag in Raft log entries at which a node still counts as caught up."""
 LABEL_LIMIT_MAX = 1_000_000
 
 
@@ -107,9 +107,7 @@ class WantedLogLevel(Value, frozen=True, kw_only=True):
     """
 
     level: LogLevel | Literal["default"]
-    """`default` is what its settings say."""
     for_seconds: PositiveSeconds | None = None
-    """For how long; without it until it is changed back."""
 
 
 class ClusterDelay(View, frozen=True, kw_only=True):
@@ -123,7 +121,6 @@ class ClusterDelay(View, frozen=True, kw_only=True):
 
 
 def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
-    """Return the cluster's recent delays."""
     delays = state.cluster_delays
     return ClusterDelay(
         minutes=len(delays.recent(now)),
@@ -133,30 +130,30 @@ def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
 
 
 class ClusterFacts(View, frozen=True, kw_only=True):
-    """What the asked node sees of the cluster."""
+    """Cluster status as seen by this node."""
 
     cluster_id: str
     node: str
-    """Who answered."""
+    """The responding node."""
     leader: str | None
     term: int
     commit_index: int
     applied_index: int
     quorum: bool
-    """Whether a majority of the voters can agree now."""
+    """Whether a quorum is currently reachable."""
     voters: int
     majority: int
     survives: int
-    """How many voters may fail before nothing can be agreed."""
+    """How many voters can fail without losing quorum."""
     paused: bool
     jobs: int
     open_runs: int
     digest: str
     """Equal on nodes that applied the same index."""
     catch_up: list[CatchUp]
-    """What is about to be caught up after an outage."""
+    """Jobs that are behind schedule after an outage."""
     troubled_jobs: list[TroubledJob]
-    """Those of the last 24 hours that have not succeeded since, a hundred at most."""
+    """Up to 100 jobs that failed in the last 24 hours and have not succeeded since."""
     stranded_runs: list[StrandedRun]
     """Overdue runs that no node can take or that their node does not start, a hundred at most."""
     delay: ClusterDelay
@@ -164,9 +161,10 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     version: str
     level: LevelView
     elsewhere: Elsewhere | None
-    """Set when only the node that answers hears no leader."""
+    """Set if the responding node cannot reach a leader but another node can."""
     refusal: str
-    """Why the disk of the node that answers takes no entries, so that it takes no part; else empty."""
+    """Why the responding node cannot write Raft log entries and does not participate; otherwise
+    empty."""
 
 
 class ClusterView(ClusterFacts, frozen=True, kw_only=True):
@@ -176,7 +174,7 @@ class ClusterView(ClusterFacts, frozen=True, kw_only=True):
 
 
 class ClusterService:
-    """What people see and do of the cluster."""
+    """Reports cluster status and manages nodes."""
 
     def __init__(
         self,
@@ -186,7 +184,7 @@ class ClusterService:
         peers: Peers | None,
         answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
     ) -> None:
-        """`answers` are those of the other nodes, asked by this one while it hears no leader."""
+        """`answers` returns the peer statuses that this node polls while it has no leader."""
         self._state_client = state_client
         self._name = name
         self._peers = peers
@@ -195,14 +193,14 @@ class ClusterService:
         self.troubles = JobTroubles(state_client)
 
     async def show(self, caller: Caller, *, stale: bool = False) -> Json:
-        """Return who leads, how far each is, all nodes, and how well that is."""
+        """Return the cluster status, with all nodes and the health checks."""
         caller.require("viewer")
         await self._state_client.read(stale=stale)
         facts: Json = write_fields(self._facts(caller))
         return facts | {"health": write_fields(judge(facts))}
 
     def health(self, caller: Caller | None = None) -> Health:
-        """Return how the cluster is, as the caller may know; None knows everything. Waits for nothing."""
+        """Return the cluster health visible to the caller (None sees all). Does not block."""
         return judge(write_fields(self._facts(caller)))
 
     def _facts(self, caller: Caller | None) -> ClusterFacts:
@@ -242,13 +240,12 @@ class ClusterService:
         )
 
     async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> Rows:
-        """Return the machines that are wanted, by name. Raises Invalid."""
+        """Return the matching nodes, sorted by name. Raises Invalid."""
         await self._state_client.read(stale=stale)
         nodes: Rows = write_fields(wanted.choose(self._watch.views()))
         return nodes
 
     async def node(self, name: str, *, stale: bool = False) -> Json:
-        """Return one machine. Raises NotFound."""
         found = next((n for n in await self.nodes(stale=stale) if n["name"] == name), None)
         if found is None:
             raise NotFound(
@@ -257,11 +254,10 @@ class ClusterService:
         return found
 
     async def drain(self, caller: Caller, name: str) -> Json:
-        """Give the node no new runs; what runs goes on."""
+        """Stop assigning runs to the node; running ones continue."""
         return await self._set_draining(caller, name, draining=True)
 
     async def undrain(self, caller: Caller, name: str) -> Json:
-        """Give the node runs again."""
         return await self._set_draining(caller, name, draining=False)
 
     async def set_draining(self, caller: Caller, wanted: NodeFilter, *, draining: bool) -> int:
@@ -277,7 +273,7 @@ class ClusterService:
         return len(nodes)
 
     async def set_log_level(self, caller: Caller, name: str, wanted: WantedLogLevel) -> Json:
-        """Have a node say more or less about itself."""
+        """Change a node's daemon log level."""
         caller.require("admin")
         level = "" if wanted.level == "default" else wanted.level
 
@@ -290,21 +286,20 @@ class ClusterService:
         return await self.node(name)
 
     async def pause(self, caller: Caller) -> Json:
-        """Stop all launching."""
+        """Stop starting runs in the whole cluster."""
         return await self._set_paused(caller, paused=True)
 
     async def resume(self, caller: Caller) -> Json:
-        """Launch again."""
         return await self._set_paused(caller, paused=False)
 
     async def label_limits(self, caller: Caller, *, stale: bool = False) -> Json:
-        """Return how many runs all nodes with a label may have at once."""
+        """Return the concurrency limits by label, each shared by all nodes with that label."""
         caller.require("viewer")
         agreed = await self._state_client.read(stale=stale)
         return {"limits": agreed.label_limits.copy_entries()}
 
     async def set_label_limits(self, caller: Caller, limits: dict[str, int]) -> Json:
-        """Replace those limits. Raises Invalid."""
+        """Replace the concurrency limits by label. Raises Invalid."""
         caller.require("admin")
         limits = {"=".join(map(str.strip, k.split("=", 1))): limit for k, limit in limits.items()}
         wrong = [
@@ -326,7 +321,7 @@ class ClusterService:
         return {"limits": value}
 
     async def transfer_leader(self, caller: Caller) -> Json:
-        """Have leadership given to another node, whichever node is asked. Raises NoLeader."""
+        """Transfer leadership to another node. Works on any member. Raises NoLeader."""
         caller.require("admin")
         status = self._state_client.replica.status()
         if status.leader != self._name:
@@ -347,11 +342,11 @@ class ClusterService:
         return {"leader": self._state_client.replica.status().leader}
 
     def look(self) -> list[NodeView]:
-        """Return all machines by name, as this node sees them. Waits for nothing."""
+        """Return all nodes as this node sees them, sorted by name. Does not block."""
         return self._watch.views()
 
     def not_ready(self) -> str:
-        """Return why this node is no caught-up member of a led cluster; empty when it is."""
+        """Return why this node is not a caught-up member with a leader; empty if ready."""
         status = self._state_client.replica.status()
         if status.refusal or not self.freshness()["has_leader"]:
             return status.refusal or "no known leader"
@@ -371,7 +366,7 @@ class ClusterService:
         return ""
 
     def peer_status(self, raft: str) -> PeerStatus:
-        """Return who leads, for a node that hears no leader; `raft` is where this one is reached."""
+        """Return the leader for a peer that has none. `raft` is this node's Raft address."""
         freshness, state = self.freshness(), self._state_client.state
         leader = state.nodes.get(freshness["leader"] or "")
         return PeerStatus(
@@ -384,7 +379,7 @@ class ClusterService:
         )
 
     def in_a_line(self) -> str:
-        """Return how this node and the cluster are, for who looks at the process."""
+        """Return a one-line status of this node and the cluster, for the process status."""
         status, state = self._state_client.replica.status(), self._state_client.state
         if reason := self.not_ready():
             return f"not ready: {reason}; {self._voters(status)}"
@@ -404,7 +399,7 @@ class ClusterService:
         return f"{reached} of {len(voters)} voters reachable"
 
     def freshness(self) -> Json:
-        """Return how old this node's copy may be, and whom else to ask. Waits for nothing."""
+        """Return the staleness of the local state and the leader's URL. Does not block."""
         status = self._state_client.replica.status()
         nodes = self._state_client.state.nodes
         leader = nodes.get(status.leader or "")
@@ -418,7 +413,7 @@ class ClusterService:
         }
 
     def pulse(self) -> Json:
-        """Return the same with all nodes, and who of them is heard. Waits for nothing."""
+        """Return `freshness` plus the URL and reachability of each member. Does not block."""
         peers = [
             {"name": node.name, "http": node.http, "up": node.state != "down"}
             for node in self._watch.views()

@@ -40,7 +40,7 @@ class InvalidKey(Unauthenticated):
 
 
 class WorkerKeys:
-    """The members' side of worker keys."""
+    """Worker key management on a member."""
 
     def __init__(self, replica: Replica, vault: Vault, now: Callable[[], datetime]) -> None:
         self._replica = replica
@@ -59,7 +59,7 @@ class WorkerKeys:
         )
 
     def decrypt(self, name: str, key: WorkerKey) -> OwnKey:
-        """Return a key as its worker has it. Raises NotReady if this node cannot decrypt it."""
+        """Return the plaintext key. Raises NotReady if this node cannot decrypt it."""
         try:
             text = self._vault.open(seal_name(name, key.id), key.sealed)
         except StoreError:

@@ -1,4 +1,4 @@
-"""What a worker may do: only what concerns itself and the attempts that were assigned to it."""
+"""Worker authorization: a worker may act only on itself and its assigned attempts."""
 
 from datetime import datetime
 from typing import Final
@@ -30,13 +30,13 @@ from croncord.state.upstream_runs import FindRun, upstream_ids
 from croncord.state.worker_orders import is_worker
 
 RUNS_MAX: Final = 1000
-"""Most runs in one command. An agent sends half as many."""
+"""Maximum runs per command. An agent sends at most half as many."""
 
 
 def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> AnyCommand:
-    """Return a worker's command with the author and time that the member vouches for.
+    """Return a worker's command with the author and time set by the member.
 
-    Raises Forbidden unless the command is about that worker, Malformed if it is too large.
+    Raises Forbidden unless the command is about that worker, or Malformed if it is too large.
     """
     match command:
         case PutNode(node=node):

@@ -1,7 +1,7 @@
-"""What a member does for the workers that are connected to it.
+"""The member side of worker connections.
 
-It tells each what concerns its runs, proposes on its behalf, takes its outputs into the store, and passes
-on how its machine is doing with its own report.
+A member sends each worker the updates for its runs, proposes commands on its behalf, stores its
+logs, and forwards its status reports with the member's own.
 """
 
 import asyncio
@@ -66,13 +66,13 @@ from croncord.state.workers_apply import identity_of, is_held_by_other, worker_p
 
 RETRY_SECONDS: Final = 0.5
 TOGETHER_SECONDS: Final = 0.01
-"""Changes that follow each other so closely go into the same orders."""
+"""Changes within this interval are batched into one `Orders` message."""
 PIECES_BYTES: Final = 256 * 1024
 
 _OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
 
 DUPLICATE_SECONDS: Final = 8.0
-"""A process that is refused for this long is a copy: a rebooted worker is marked down sooner."""
+"""A process rejected for this long is a duplicate: a rebooted worker is marked down sooner."""
 DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
 
 Tell = Callable[[Told], Awaitable[None]]
@@ -89,7 +89,7 @@ class SessionCipher(Protocol):
 
 
 class Peer(NamedTuple):
-    """What a connection has proved about its caller."""
+    """The authenticated identity of a connection."""
 
     secret: bytes
     """The worker key or cluster secret that signs its messages."""
@@ -110,7 +110,7 @@ class AccessEnded(Exception):
 
 
 class WorkerDesk:
-    """What all connected workers share."""
+    """State and dependencies shared by all worker connections."""
 
     def __init__(
         self,
@@ -125,10 +125,10 @@ class WorkerDesk:
         cipher: Callable[[Vault, bytes], SessionCipher],
         cluster_secrets: Sequence[bytes],
     ) -> None:
-        """`ended_run` finds a row of the ledger, `leader_now` tells the time that counts.
+        """`ended_run` looks up a run in the run history, and `leader_now` is the leader's clock.
 
-        `cipher` is called with the vault and a session key. `cluster_secrets` are all that are accepted,
-        the current one first.
+        `cipher` is called with the vault and a session key. `cluster_secrets` lists all accepted
+        secrets, the current one first.
         """
         self.name = name
         self.replica = replica
@@ -141,7 +141,7 @@ class WorkerDesk:
         self.cluster_secrets = cluster_secrets
         self._refused: dict[str, _Refusals] = {}
         self.feeding: dict[LogKey, ConnectedWorker] = {}
-        """Outputs that workers hand over now, and over which connection."""
+        """Logs that workers are currently uploading, and the connection of each."""
         self._vitals: dict[str, Vitals] = {}
         self._members: tuple[int, dict[str, str]] = (0, {})
 
@@ -173,16 +173,16 @@ class WorkerDesk:
         )
 
     def note(self, vitals: Vitals) -> None:
-        """Take how a worker is doing."""
+        """Store a worker's status report."""
         self._vitals[vitals.name] = vitals
 
     def _take_vitals(self) -> tuple[Vitals, ...]:
-        """Return what workers have reported since this was asked last."""
+        """Return and clear the status reports received since the last call."""
         taken, self._vitals = self._vitals, {}
         return tuple(taken.values())
 
     def added_to(self, measure: Callable[[int, int], Vitals]) -> Callable[[int, int], Vitals]:
-        """Return a measurement of this node that has the workers' reports with it."""
+        """Wrap `measure` so that this node's status report includes those of its workers."""
 
         def with_workers(running_runs: int, applied_index: int) -> Vitals:
             own = measure(running_runs, applied_index)
@@ -192,7 +192,7 @@ class WorkerDesk:
         return with_workers
 
     def members(self) -> dict[str, str]:
-        """Return the members' addresses, worked out once for all workers."""
+        """Return the members' addresses, cached for all workers."""
         nodes = self.replica.state.nodes
         if self._members[0] != nodes.digest:
             self._members = nodes.digest, addresses_of(self.replica.state)
@@ -200,7 +200,7 @@ class WorkerDesk:
 
 
 class ConnectedWorker:
-    """One connection."""
+    """One worker connection."""
 
     def __init__(self, desk: WorkerDesk, greeting: Attach, tell: Tell, peer: Peer) -> None:
         """Raise Conflict if another cluster admitted the worker, Malformed for an invalid greeting."""
@@ -228,7 +228,8 @@ class ConnectedWorker:
         self._book = OrderBook(greeting.name, greeting.in_hand, desk.ended_run)
         self._telling = asyncio.Lock()
         self._is_up_to_date = False
-        """Whether this member has caught up since the worker came: before, its copy may be old."""
+        """Whether this member has caught up since the worker connected. Until then, its state may
+        be stale."""
 
     async def admit(self) -> None:
         """Give this process the worker's identity, and activate its new key. Raises CronCordError."""
@@ -261,7 +262,7 @@ class ConnectedWorker:
         return hmac.compare_digest(proof, self._greeting.secret_proof)
 
     def _obstacle(self) -> CronCordError | None:
-        """Return why this connection may not act as the worker, by this member's state."""
+        """Return the error if this member's state forbids the connection to act as the worker."""
         name = self._name
         if self._is_dismissed():
             return Forbidden(f"{name} is no longer in the cluster")
@@ -306,7 +307,7 @@ class ConnectedWorker:
             while not self._is_up_to_date:
                 try:
                     await self._catch_up()
-                except CronCordError:  # nobody leads: what the worker has goes on to count
+                except CronCordError:  # no leader: the worker's current orders stay valid
                     await self._desk.clock.sleep(RETRY_SECONDS)
             while self._obstacle() is None:
                 news.clear()
@@ -321,16 +322,16 @@ class ConnectedWorker:
                 stop()
 
     def _concerns(self, command: AnyCommand) -> bool:
-        """Whether the command may change the worker's orders.
+        """Check whether the command may change the worker's orders.
 
-        What another node says of its own runs does not, unless a run here waits for them. Each of many
-        nodes says it at the instant of a job that runs on all.
+        Another node's reports about its own runs do not, unless a run here waits for them. Ignoring
+        them matters when an every-node job makes all nodes report at once.
         """
         is_of_others = isinstance(command, _OF_OWN_RUNS) and command.node != self._name
         return not is_of_others or self._book.holds_back
 
     def leave(self) -> None:
-        """Note that the connection is gone: nobody feeds its outputs at present."""
+        """Mark this connection's log uploads as idle after it has closed."""
         for key in [key for key, by in self._desk.feeding.items() if by is self]:
             del self._desk.feeding[key]
             self._desk.logs.rest(key)
@@ -351,7 +352,7 @@ class ConnectedWorker:
                 await self._tell(self._cipher.for_worker(orders, state) if self._cipher else orders)
 
     def _is_dismissed(self) -> bool:
-        """Whether the name is nobody's any more, or another machine's."""
+        """Check whether the worker was removed or its name now belongs to another machine."""
         state = self._desk.replica.state
         node = state.nodes.get(self._name)
         if node is None or not is_worker(node) or self._greeting.disk in state.removed:
@@ -359,7 +360,7 @@ class ConnectedWorker:
         return node.disk not in {"", self._greeting.disk}
 
     async def answer(self, asked: Asked) -> Answer:
-        """Do what the worker asks for. Raises AccessEnded."""
+        """Handle a request from the worker. Raises AccessEnded."""
         if self._obstacle() is not None:
             raise AccessEnded
         try:

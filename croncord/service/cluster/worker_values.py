@@ -1,6 +1,6 @@
-"""Bounds the values that a worker reports, because members compute with them and forward them.
+"""Sanitizes the values that a worker reports, because members use and forward them.
 
-Results and status reports are corrected instead of refused: a worker would repeat them for ever.
+Results and status reports are corrected, not rejected: a worker would resend them forever.
 """
 
 import math
@@ -35,7 +35,7 @@ def bounded_node(node: Node, now: datetime) -> Node:
 
 
 def bounded_result(result: RunResult, now: datetime) -> RunResult:
-    """Return a result whose times, numbers and texts are possible for a script."""
+    """Return a result with its times, numbers and texts clamped to plausible ranges."""
     messages = result.messages
     return replace(
         result,
@@ -54,7 +54,7 @@ def bounded_result(result: RunResult, now: datetime) -> RunResult:
 
 
 def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
-    """Return a status report that is small and that the leader can compute with."""
+    """Return a status report with bounded sizes and numbers."""
     offset_ms = vitals.clock_offset_ms
     return replace(
         vitals,

@@ -1,4 +1,4 @@
-"""Jobs that failed, or did not run when they should have, and have not succeeded since."""
+"""Failing jobs: those with a failed or missed run and no success since."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
@@ -20,7 +20,7 @@ from croncord.state.failing_jobs import Failure, failure_of
 from croncord.state.state import Outcome
 
 FOR: Final = timedelta(hours=24)
-"""How long a failure needs attention."""
+"""How long a failure is reported."""
 _SHOWN: Final = 100
 
 _Rank = tuple[tuple[datetime, datetime, bool, int], str]

@@ -1,4 +1,4 @@
-"""A definition, looked at before it is saved: what is wrong, what is odd, what will happen."""
+"""Validation of job definitions before saving: errors, warnings and a schedule preview."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
@@ -34,7 +34,8 @@ _REFUSALS = (Invalid, Forbidden, Conflict, NotFound)
 _SYNTAX_CHECKS_AT_ONCE = 2
 
 SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
-"""Given a script and its language (`bash`, `sh`, `python`), finds wrong lines without running it."""
+"""Finds syntax errors in a script of the given language (`bash`, `sh`, `python`) without running
+it."""
 
 
 class JobChanges(Value, frozen=True, kw_only=True):
@@ -72,7 +73,7 @@ class ChangesReport(View, frozen=True, kw_only=True):
 
 
 class JobCheck:
-    """Reports on definitions."""
+    """Validates job definitions."""
 
     def __init__(
         self,
@@ -95,13 +96,13 @@ class JobCheck:
         return await self._warner(caller).of(job.spec, job)
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
-        """Whether the job depends on a job that the caller cannot see, by this node's own copy."""
+        """Whether the job depends on a job that the caller cannot see. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
         return job is not None and job_in_reach(state, caller, job).spec.after != job.spec.after
 
     def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
-        """Return the variables of a job that the caller may override, by this node's own copy."""
+        """Return the job's variables that the caller may override. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
         return settable_variables(state, caller, job.spec) if job is not None else ()
@@ -153,10 +154,11 @@ class JobCheck:
         return JobWarnings(state, caller, now, self._node_reports(), draft=draft)
 
     async def report(self, caller: Caller, fields: Json, state: ClusterState) -> Json:
-        """Return `{valid, errors, warnings, next, description, notes, script, matching_nodes, placement, ticks}`.
+        """Validate a definition and return its errors, warnings and preview.
 
-        `ticks` tells which appear and vanish within a day when it is saved over the job of that id,
-        else of that name. What can be told in spite of a wrong field is told: the next times need no name.
+        `ticks` lists the scheduled times that saving would add or remove within a day, compared
+        with the job of the same ID, or else the same name. Parts that do not depend on an invalid
+        field are still reported.
         """
         name = fields.get("name")
         taken = state.job_named(name) if isinstance(name, str) else None
@@ -192,7 +194,7 @@ class JobCheck:
     async def _saving_errors(
         self, caller: Caller, spec: JobSpec, old: Job | None
     ) -> list[FieldError]:
-        """Return why saving would refuse a well-formed definition."""
+        """Return why saving would reject a well-formed definition."""
         draft = JobDraft(self._state_client, self._patterns, caller)
         try:
             await draft.save(spec, draft.find(old.id) if old else None)
@@ -203,7 +205,7 @@ class JobCheck:
     async def _read(
         self, caller: Caller, fields: Json, stored: JobSpec | None
     ) -> tuple[list[FieldError], JobSpec | None]:
-        """Return the errors, and the definition with harmless values in place of wrong fields."""
+        """Return the errors, and the definition with placeholders for the invalid fields."""
         try:
             return [], await self._patterns.read_job(caller, fields, stored)
         except Invalid as error:
@@ -214,7 +216,7 @@ class JobCheck:
         try:
             return errors, await self._patterns.read_job(caller, rest, stored)
         except Invalid as error:
-            # Contradictions between fields show only now; there is no forecast then.
+            # Conflicts between fields appear only now. There is no preview in that case.
             return errors + list(error.errors), None
 
     async def _forecast(
@@ -258,7 +260,7 @@ class JobCheck:
 
 
 def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> list[FieldError]:
-    """Return why saving a job with those tags was refused, by the field that has to change."""
+    """Map an error from saving a job with these tags to the field that has to change."""
     if isinstance(error, Invalid):
         return list(error.errors)
     if isinstance(error, UserForbidden):

@@ -75,7 +75,6 @@ class JobDraft:
             )
 
     async def delete(self, ref: str) -> None:
-        """Delete a job. Raises what deleting would raise."""
         if found := self.find(ref):
             self._copy_jobs(job.name for job in self._state_client.state.jobs_after(found.name))
         with self._skipped_refusals():
@@ -96,7 +95,7 @@ class JobDraft:
 
     @property
     def _editor(self) -> Caller:
-        """The caller; a read-only one as an operator of the jobs that it can see."""
+        """The caller. A read-only caller is treated as an operator of the jobs it can see."""
         if self.is_complete:
             return self._caller
         grants = tuple(

@@ -1,4 +1,4 @@
-"""What an edit changes: fields, lines of the script, and ticks of the next day."""
+"""Diffs of a job edit: fields, script lines and the next day's scheduled times."""
 
 import difflib
 from collections.abc import Sequence
@@ -25,17 +25,15 @@ class TickChanges(View, frozen=True, kw_only=True):
     """
 
     until: Time
-    """The comparison ends here: a day ahead, earlier for jobs that run very often."""
+    """End of the comparison: one day ahead, or earlier for very frequent jobs."""
     added: list[Time]
-    """The first 50 that the job has only once it is saved."""
     removed: list[Time]
-    """The first 50 that it has now and then no more."""
     added_count: int
     removed_count: int
 
 
 def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> Json:
-    """Compare the ticks of a job as it is with those it would have, were it saved now."""
+    """Compare a job's current scheduled times with those it would have if saved now."""
     job_id = old.id if old else ""
     kept = old is not None and timing(old.spec) == timing(spec)
     anchor = old.anchor if old is not None and kept else now
@@ -64,7 +62,7 @@ def _ticks(spec: JobSpec, job_id: str, anchor: datetime, now: datetime) -> list[
 
 
 def version_rows(kept: Sequence[Job]) -> Rows:
-    """Return definitions, newest first, each with what it changed of the one before."""
+    """Return job versions, newest first, each with its diff from the previous version."""
     told: Rows = []
     before: Json | None = None
     for job in kept:

@@ -23,7 +23,6 @@ class JobFilter(NamedTuple):
         return not (self.words or self.nodes) and self.paused is None
 
     def matching(self, jobs: Sequence[Job]) -> list[Job]:
-        """Return the jobs that match."""
         words, nodes, paused = self
         return [
             job

@@ -1,4 +1,4 @@
-"""Which nodes a job may run on, as of now."""
+"""The nodes that a job can currently run on."""
 
 from collections.abc import Collection
 
@@ -18,7 +18,7 @@ def eligible_nodes(state: ClusterState, spec: JobSpec, saved: Job | None) -> lis
 
 
 def excluded_nodes(state: ClusterState, spec: JobSpec, saved: Job | None) -> str:
-    """Explain which nodes match a definition's target and refuse it; empty if none does."""
+    """Explain which nodes match a definition's target but reject it; empty if none do."""
     return exclusions(spec.target, _trusted_tags(spec, saved), state.nodes.values())
 
 
@@ -27,7 +27,7 @@ def _trusted_tags(spec: JobSpec, saved: Job | None) -> Collection[str]:
 
 
 def placement(state: ClusterState, spec: JobSpec, saved: Job | None = None) -> PlacementView:
-    """Return which nodes match now: `3 of 5 nodes match`."""
+    """Return the nodes that currently match, with a text such as `3 of 5 nodes match`."""
     members = eligible_nodes(state, spec, saved)
     full = _full_labels(state)
     free = [
@@ -51,7 +51,7 @@ def placement(state: ClusterState, spec: JobSpec, saved: Job | None = None) -> P
 
 
 def _full_labels(state: ClusterState) -> set[str]:
-    """Return the limited labels whose nodes have as many runs as they may have together."""
+    """Return the labels that have reached their concurrency limit."""
     loads = dict.fromkeys(state.label_limits, 0)
     for node in state.nodes.values() if loads else ():
         for key, value in node.labels.items():

@@ -1,4 +1,4 @@
-"""The next tick of a job that its calendars let run."""
+"""The next tick of a job that its calendars allow."""
 
 from collections.abc import AsyncGenerator, Container
 from datetime import UTC, datetime, timedelta
@@ -15,8 +15,8 @@ from croncord.domain.model import Calendar, Job
 from croncord.state.state import ClusterState
 
 LOOKED_AT: Final = 500
-"""So many ticks are looked at in one go, those of a time that a calendar closes as one. The next who asks
-looks further, a year ahead at most."""
+"""Maximum ticks examined per call; a blocked period counts as one. The next call continues the
+search, up to a year ahead."""
 _KNOWN_MAX: Final = 20_000
 _BATCH: Final = 50
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -24,31 +24,31 @@ _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 
 
 class _Stretch(NamedTuple):
-    """A time in which a job's calendars let none of its ticks run."""
+    """An interval in which a job's calendars block all of its ticks."""
 
     key: object
-    """What it was worked out for."""
+    """Cache key: the inputs from which it was computed."""
     first: datetime
     end: datetime
     is_open: bool
-    """Whether there is a tick at the end that runs; else nobody has looked further."""
+    """True if an allowed tick is at `end`; False if the search stopped there."""
 
 
 def asked_for(state: ClusterState, job: Job) -> datetime | None:
-    """Return the earliest time to come at which somebody wants a run of the job."""
+    """Return the earliest time of a manual run of the job that was requested for later."""
     return min((run.due_at for run in state.later_runs(job.id)), default=None)
 
 
 class OpenTicks:
-    """Remembers how long jobs are kept from running, so that lists cost little while they are."""
+    """Caches how long calendars block each job, to keep job lists fast."""
 
     def __init__(self) -> None:
         self._known: dict[str, _Stretch] = {}
         self._closed: dict[str, tuple[Calendar, datetime, datetime]] = {}
-        """By calendar, from when to when it was closed when it was last looked at: many jobs share one."""
+        """The last blocked interval found for each calendar, which many jobs can share."""
 
     def next(self, state: ClusterState, job: Job) -> datetime | None:
-        """Return when the job runs next by its schedule; None also when that is too far to tell yet."""
+        """Return the job's next scheduled run; None if there is none or none was found yet."""
         due = job.next_due
         calendars = state.calendars_of(job) if job.spec.calendars else []
         if job.spec.paused or due is None or not calendars:
@@ -91,7 +91,7 @@ class OpenTicks:
     async def in_order(
         self, state: ClusterState, job_ids: Container[str] | None
     ) -> AsyncGenerator[tuple[datetime, Job], None]:
-        """Yield the jobs that will run by schedule, with the time, the next one first.
+        """Yield each scheduled job with its next run time, earliest first.
 
         `job_ids` is None for all jobs. A job that becomes due meanwhile is yielded only once.
         """

@@ -1,4 +1,4 @@
-"""Why a job does not run now, when it runs next, and which nodes it may run on."""
+"""Explanations of why a job is not running, and when and where it runs next."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
@@ -27,7 +27,7 @@ class NextView(View, frozen=True, kw_only=True):
 
 
 def next_json(state: ClusterState, job: Job) -> Json:
-    """Tell when the next run is and where it may go."""
+    """Return the time and the candidate nodes of the job's next run."""
     where = placement(state, job.spec, job)
     due, asked = OpenTicks().next(state, job), asked_for(state, job)
     if asked is not None and (due is None or asked <= due):
@@ -59,7 +59,7 @@ def standing(
     leader: str | None,
     node_reports: Sequence[NodeReport] = (),
 ) -> list[Step]:
-    """Say what keeps the job from running now, or that it runs."""
+    """Explain why the job is not running now, or describe its active runs."""
     told = (
         []
         if leader

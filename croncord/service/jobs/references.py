@@ -14,7 +14,7 @@ _BATCH = 500
 async def job_names_by(
     state: ClusterState, caller: Caller, references: Callable[[JobSpec], Iterable[str]]
 ) -> dict[str, list[str]]:
-    """Return the sorted names of the caller's jobs by what they refer to, in one pass over the jobs."""
+    """Map each referenced name to the sorted names of the caller's jobs, in one pass."""
     found: dict[str, set[str]] = {}
     for number, job in enumerate(seen_jobs(state, caller), 1):
         for name in references(job.spec):

@@ -28,7 +28,7 @@ class JobStore(Protocol):
         """The current state. Read only."""
 
     async def propose(self, build: Callable[[datetime], AnyCommand]) -> Any:
-        """Apply a command and return its value. Raises the error that its refusal means."""
+        """Apply a command and return its value. Raises the matching error if it is rejected."""
 
 
 async def save_job(

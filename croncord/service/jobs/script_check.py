@@ -1,4 +1,4 @@
-"""What can be said of a script by reading it: its interpreter, its line ends, likely mistakes."""
+"""Static checks of a script: interpreter, line endings and likely mistakes."""
 
 import re
 from typing import Literal, NamedTuple
@@ -13,19 +13,19 @@ _BOM = "\ufeff"
 
 
 class ScriptFacts(NamedTuple):
-    """How a script will be run, and what looks wrong. Findings never forbid saving it."""
+    """Result of the static checks. Findings are warnings and never prevent saving."""
 
     interpreter: str
     language: Language
-    """Which syntax check fits; empty when checking would mean running it."""
+    """The syntax check to use; empty if a check would have to run the script."""
     lines: int
     line_ends: Literal["lf", "crlf", "mixed"]
     findings: list[tuple[int, str]]
-    """Line numbers from 1, and a sentence."""
+    """Pairs of 1-based line number and message."""
 
 
 def script_facts(text: str) -> ScriptFacts:
-    """Read a script as it was sent, before it is tidied."""
+    """Check a script as it was submitted, before normalization."""
     crlf, lf = text.count("\r\n"), text.count("\n")
     line_ends: Literal["lf", "crlf", "mixed"] = (
         "lf" if not crlf else "crlf" if crlf == lf else "mixed"

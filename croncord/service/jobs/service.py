@@ -1,4 +1,4 @@
-"""Jobs: create, read, change, delete, start by hand."""
+"""Job management and manual runs."""
 
 import secrets
 from collections import Counter
@@ -59,7 +59,7 @@ from croncord.state.state import ClusterState
 
 
 def merge_patch(target: Any, patch: Any) -> Any:
-    """Return the target with the patch applied: null removes, objects merge, all else replaces."""
+    """Apply a JSON merge patch: null removes, objects merge, other values replace."""
     if not isinstance(patch, Mapping):
         return patch
     merged = dict(target) if isinstance(target, Mapping) else {}
@@ -78,7 +78,7 @@ JOB_STATES = tuple(dict.fromkeys(("paused", "running", "waiting", *map(str, RunS
 
 
 class JobService:
-    """What people do with jobs."""
+    """Creates, reads, updates, deletes and starts jobs."""
 
     def __init__(
         self,
@@ -122,11 +122,12 @@ class JobService:
     ) -> Json:
         """Return a page of jobs: `{items, next_cursor, total, states}`.
 
-        All words of `q` must occur in name, description, owner, tags, schedule, time zone or the
-        beginning of the script. A job must have every `tag`, be allowed on every `node`, and be in
-        any `state`. `sort` may begin with `-`.
-        `states` counts the jobs that all but `state` would keep, by state. A page `with_scripts`
-        ends early if the scripts are long.
+        All words of `q` must occur in the name, description, owner, tags, schedule, time zone or
+        start of the script. A job must have every `tag`, be allowed on every `node`, and be in any
+        `state`. `sort` may begin with `-`.
+
+        `states` counts, by state, the jobs that match all filters except `state`. A page
+        `with_scripts` ends early if the scripts are long.
         """
         caller.require("viewer")
         wanted_states = values_of(state)
@@ -181,7 +182,7 @@ class JobService:
         return entries, dict(by_state)
 
     async def selected(self, caller: Caller, job_ids: Collection[str]) -> Rows:
-        """Return those of the jobs that the caller may see as `list` returns them, by name."""
+        """Return the visible jobs among `job_ids` in the format of `list`, sorted by name."""
         caller.require("viewer")
         agreed = await self._state_client.read()
         found = (agreed.jobs.get(job_id) for job_id in {*job_ids})
@@ -198,7 +199,7 @@ class JobService:
         return self._shown(caller, find_job(agreed, caller, ref), agreed)
 
     async def versions(self, caller: Caller, ref: str) -> Rows:
-        """Return the definitions that are kept, newest first, each with what it changed."""
+        """Return the retained versions, newest first, each with its diff."""
         agreed = await self._state_client.read()
         kept = agreed.versions.get(find_job(agreed, caller, ref).id, ())
         return version_rows([job_in_reach(agreed, caller, job) for job in kept])
@@ -206,13 +207,13 @@ class JobService:
     def preview(
         self, expr: str, tz: str, *, after: datetime | None = None, n: int = 10, dst: str = "cron"
     ) -> Preview:
-        """Return the next times of an expression, in English and with notes."""
+        """Return an expression's next times, description and notes."""
         if not 1 <= n <= PREVIEW_MAX:
             raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
         return preview(expr, tz, after or self._state_client.now(), n, dst)
 
     async def validate(self, caller: Caller, fields: Json) -> Json:
-        """Check a definition as create would, without creating."""
+        """Validate a definition without saving it."""
         caller.require("viewer")
         return await self.checks.report(caller, fields, await self._state_client.read())
 
@@ -227,7 +228,7 @@ class JobService:
     async def replace(
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
     ) -> Json:
-        """Replace a job's definition, or create it under the name `ref`; with `if_match` 0 only that."""
+        """Replace a job, or create it with the name `ref`. `if_match` 0 only creates."""
         old = find_job(await self._state_client.read(), caller, ref, "edit", missing_ok=True)
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
@@ -245,7 +246,7 @@ class JobService:
     async def patch(
         self, caller: Caller, ref: str, patch: Json, *, if_match: int | None = None
     ) -> Json:
-        """Change some fields by a JSON merge patch (RFC 7396); null gives the default back."""
+        """Apply a JSON merge patch (RFC 7396); null resets a field to its default."""
         caller.require_some_job("edit")
         if fixed := [name for name in patch if name in READ_ONLY]:
             raise Invalid([FieldError(name, "is read-only") for name in fixed])
@@ -258,15 +259,15 @@ class JobService:
     async def set_script(
         self, caller: Caller, ref: str, data: bytes, *, if_match: int | None = None
     ) -> Json:
-        """Replace the script by the bytes of a file."""
+        """Replace the script with the contents of a file."""
         return await self.patch(caller, ref, {"script": decode_script(data)}, if_match=if_match)
 
     async def restore(
         self, caller: Caller, ref: str, version: int, *, if_match: int | None = None
     ) -> Json:
-        """Save a definition that is kept as the newest version; whether it is paused stays.
+        """Save a retained version as the newest version, keeping the current pause state.
 
-        Raises NotFound when that version is kept no more.
+        Raises NotFound if that version is no longer retained.
         """
         agreed = await self._state_client.read()
         job = find_job(agreed, caller, ref, "edit")
@@ -286,16 +287,15 @@ class JobService:
     async def delete(
         self, caller: Caller, ref: str, *, kill: bool = False, if_match: int | None = None
     ) -> None:
-        """Delete a job; with `kill` what runs is ended too."""
+        """Delete a job; `kill` also kills its active runs."""
         job = find_job(await self._state_client.read(), caller, ref, "edit")
         await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
 
     async def pause(self, caller: Caller, ref: str) -> Json:
-        """Skip the job's ticks from now on."""
+        """Skip the job's scheduled runs until it is resumed."""
         return await self._set_paused(caller, ref, paused=True)
 
     async def resume(self, caller: Caller, ref: str) -> Json:
-        """Launch the job's ticks again."""
         return await self._set_paused(caller, ref, paused=False)
 
     @again_if_deposed
@@ -314,13 +314,14 @@ class JobService:
         address_id: str = "",
         at: str = "",
     ) -> Json:
-        """Start the job now, or `at` a time, and return the run; the same idempotency key gives the first run.
+        """Start a manual run, now or `at` a later time, and return it.
 
-        `parameters` answers what the job asks for: text, numbers or truth values by name. `environment`
-        gives other values to the job's own variables; more takes who may edit the job. `files` are for
-        parameters that ask for one; files and secret parameters that are not given come from the run `like`.
-        An every-node job gets a run per matching node; the first is returned. Raises Invalid for a known
-        key with a different request.
+        `parameters` maps names to text, numbers or booleans, and `files` holds the file parameters.
+        `environment` overrides the job's variables; other variables require edit permission.
+        Omitted files and secret parameters are taken from the run `like`.
+
+        An every-node job gets one run per matching node, and the first is returned. A repeated
+        idempotency key returns the first run, or raises Invalid if the request differs.
         """
         agreed = await self._state_client.read(for_change=True)
         job = find_job(agreed, caller, ref, "run")
@@ -385,7 +386,7 @@ class JobService:
         return self._runs.started(caller, value)
 
     def _later(self, text: str, job: Job) -> datetime:
-        """Read a time to come; without an offset it is on the clock of the job's zone."""
+        """Parse a future time. Without an offset, it is in the job's time zone."""
         at = utc_milliseconds(instant_in(text, job.spec.timezone, field="at"))
         if at <= self._state_client.now():
             raise Invalid(
@@ -394,7 +395,10 @@ class JobService:
         return at
 
     def _check_token_age(self, caller: Caller, run_at: datetime) -> None:
-        """Raise Conflict if the caller's token is too old by then, which the state cannot know."""
+        """Raise Conflict if the caller's token exceeds its maximum age before `run_at`.
+
+        The replicated state cannot check this, because it does not know the limit.
+        """
         token = find_account(self._state_client.state, caller.name)
         if not isinstance(token, Token):
             return

@@ -1,4 +1,4 @@
-"""The orders in which jobs are listed. Two are kept by the state, so that a page costs no look at all jobs."""
+"""Sort orders of the job list. Indexed orders serve a page without scanning all jobs."""
 
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime, timedelta
@@ -11,17 +11,17 @@ from croncord.state.state import ClusterState
 
 SORTS = ("name", "next_run", "last_run", "updated_at")
 KEPT = ("name", "next_run", "last_run")
-"""Those that the state keeps its jobs in, while no calendar keeps any from running."""
+"""The orders that the state indexes. `next_run` is usable only while there are no calendars."""
 
 Entry = tuple[Key, str, Job]
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _PASSED_PER_SORTED = 16
-"""Sorting a job costs as much as passing over this many in a kept order."""
+"""Sorting one job costs as much as skipping this many in an index."""
 
 
 def sort_key(job: Job, sort: str, state: ClusterState, ticks: OpenTicks) -> Key:
-    """Return what the job is sorted by, None for what comes last."""
+    """Return the job's sort key; None sorts last."""
     if sort == "name":
         return job.name
     if sort == "next_run":
@@ -34,7 +34,7 @@ def sort_key(job: Job, sort: str, state: ClusterState, ticks: OpenTicks) -> Key:
 
 
 def is_kept(state: ClusterState, sort: str, job_ids: frozenset[str] | None) -> bool:
-    """Whether the state keeps its jobs in that order, and following it beats sorting these jobs."""
+    """Whether the order is indexed, and scanning the index is cheaper than sorting these jobs."""
     if job_ids is not None and len(job_ids) * _PASSED_PER_SORTED < len(state.jobs):
         return False
     return sort in KEPT and not (sort == "next_run" and state.calendars)
@@ -43,9 +43,9 @@ def is_kept(state: ClusterState, sort: str, job_ids: frozenset[str] | None) -> b
 def follow(
     state: ClusterState, sort: str, job_ids: frozenset[str] | None, after: Position | None
 ) -> Iterator[Entry]:
-    """Yield the jobs that come after a position in an order that is kept; `sort` may begin with `-`.
+    """Yield the jobs after a position in an indexed order. `sort` may begin with `-`.
 
-    `job_ids` limits it to those jobs. Raises Invalid when no list in that order gave the position.
+    `job_ids` restricts the result. Raises Invalid if the position is not from this order.
     """
     key, descending = sort.removeprefix("-"), sort.startswith("-")
     wanted = state.jobs if job_ids is None else job_ids

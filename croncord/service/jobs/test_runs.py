@@ -1,4 +1,4 @@
-"""Trial runs: a job runs once before it is saved, so that one sees what its script does."""
+"""Test runs: run a job definition once without saving it."""
 
 import secrets
 from typing import Final
@@ -21,16 +21,16 @@ from croncord.state.trial_commands import TryJob
 
 TRIAL_SECONDS: Final = 900
 TRIAL_BYTES: Final = 4 * MEGABYTE
-"""Of output, and of files that it leaves."""
+"""Size limit for logs and for artifacts."""
 TRIALS_AT_ONCE: Final = 20
 """For each user or API token."""
 _START_SECONDS: Final = 30
-"""Who tries something waits for it: a node that is free later is too late."""
+"""The user is waiting, so a test run must get a node within this time."""
 _NEEDLESS: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
 
 
 class TrialService:
-    """Runs definitions that are not saved."""
+    """Starts test runs of unsaved job definitions."""
 
     def __init__(
         self, state_client: StateClient, runs: RunService, patterns: PatternChecker
@@ -40,10 +40,11 @@ class TrialService:
         self._runs = runs
 
     async def start(self, caller: Caller, fields: Json) -> Json:
-        """Run a definition once on a node that it allows, and return the run.
+        """Run a definition once on a matching node and return the run.
 
-        It needs no name and no schedule yet. With the `id` of a job, else with its name, it may use what
-        that job may. Raises Invalid, Forbidden, and Conflict when too many run already.
+        Name and schedule are optional. If `id`, or else the name, identifies an existing job, the
+        run may use what that job may. Raises Invalid, Forbidden, or Conflict if too many test runs
+        are active.
         """
         caller.require_some_job("edit")
         agreed = await self._state_client.read()
@@ -78,7 +79,7 @@ class TrialService:
 
 
 def _unscheduled(fields: Json) -> Json:
-    """Return the definition without what only counts for runs that nobody starts."""
+    """Return the definition without the fields that apply only to automatic runs."""
     parameters = fields.get("parameters")
     if isinstance(parameters, list):
         parameters = [
@@ -92,7 +93,7 @@ def _unscheduled(fields: Json) -> Json:
 
 
 def _within_limits(spec: JobSpec) -> JobSpec:
-    """Return the definition as it is tried: once, on one node, and not for long."""
+    """Restrict a definition for a test run: one node, with capped duration and sizes."""
     replace = msgspec.structs.replace
     limits = spec.limits
     return replace(

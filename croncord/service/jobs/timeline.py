@@ -1,8 +1,8 @@
-"""The half-days around now: how runs ended, and which launches are planned.
+"""Timeline data: results of past runs and counts of planned runs.
 
-Both are counted when somebody looks, and seldom enough to cost next to nothing: every few seconds in a
-small cluster, once a minute in a large one. The ticks of a schedule are worked out once an hour. Who looks
-while they are counted anew gets the counts of before.
+Both are computed on demand and cached, for a few seconds in a small cluster and up to a minute in a
+large one. Scheduled times are computed once an hour. During a refresh, callers get the previous
+counts.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 
 FRESH_SECONDS = (5.0, 60.0)
-"""How long a count is good, at least and at most; between them a hundred times what it took."""
+"""Minimum and maximum cache lifetime. Within these, it is 100 times the computation time."""
 PAST_HOURS = 12
 STEP_MINUTES = 30
 _REACHES_MAX = 50
@@ -34,7 +34,7 @@ Reach = tuple[Grant, ...]
 
 
 class Remembered(Generic[T]):
-    """A value that is worked out again in the background once it is old."""
+    """A cached value that is refreshed in the background when it is stale."""
 
     def __init__(self, state_client: StateClient, work_out: Callable[[], Awaitable[T]]) -> None:
         self._monotonic = state_client.clock.monotonic
@@ -45,7 +45,7 @@ class Remembered(Generic[T]):
         self._task: asyncio.Task[None] | None = None
 
     async def get(self) -> T:
-        """Return the value; only the first time this waits."""
+        """Return the value, waiting only if none is cached."""
         is_old = self._value is None or self._monotonic() - self._at >= self._fresh_seconds
         if is_old and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._renew())
@@ -55,7 +55,7 @@ class Remembered(Generic[T]):
         return self._value
 
     def forget(self) -> None:
-        """Work it out anew for the next who asks."""
+        """Invalidate the cached value."""
         self._value = None
 
     async def _renew(self) -> None:
@@ -67,43 +67,44 @@ class Remembered(Generic[T]):
 
 
 class TimelineService:
-    """Counts for pictures of the time around now."""
+    """Provides the counts for the timeline charts."""
 
     def __init__(self, state_client: StateClient, ledger: Ledger) -> None:
         self._state_client = state_client
         self._ledger = ledger
         self._open_ticks = OpenTicks()
         self._seen: OrderedDict[Reach, tuple[Remembered[Json], Remembered[Json]]] = OrderedDict()
-        """Counts by who may see what, those asked for last at the end."""
+        """LRU cache of counts, keyed by the caller's grants."""
         self._planned: PlannedRuns | None = None
 
     async def past(self, caller: Caller) -> Json:
-        """Return `{since, step_minutes, steps, is_partial}`: final rows of twelve hours by state.
+        """Return the number of finished runs by state for the last 12 hours.
 
-        Each of `steps` is `{at, states: {state: count}}`. `is_partial` is always false.
+        The result is `{since, step_minutes, steps, is_partial}`. Each step is `{at, states: {state:
+        count}}`. `is_partial` is always false.
         """
         caller.require("viewer")
         return await self._of(caller)[0].get()
 
     async def ahead(self, caller: Caller) -> Json:
-        """Return `{since, minutes, often, collisions}`: planned launches of the next 25 hours.
+        """Return the planned runs of the next 25 hours: `{since, minutes, often, collisions}`.
 
-        `minutes` counts launches minute by minute from `since`, a full hour. `often` jobs run more
-        than once a minute and are left out. `collisions` are the fullest minutes, as
-        `{at, times, launches, jobs: [{id, name, schedule}]}`; the same jobs at several `times` are told
-        once. Paused jobs and closed calendars count not.
+        `minutes` counts runs per minute from `since`, which is a full hour. `often` jobs run more
+        than once a minute and are excluded. `collisions` are the busiest minutes, as `{at, times,
+        launches, jobs: [{id, name, schedule}]}`; a set of jobs that collides at several `times` is
+        listed once. Paused jobs and times blocked by calendars are not counted.
         """
         caller.require("viewer")
         return await self._of(caller)[1].get()
 
     async def coming(self, caller: Caller) -> Json:
-        """Return what starts next, from this node's own copy: `{seldom, often}`."""
+        """Return the upcoming runs from this node's local state: `{seldom, often}`."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
         return await coming(state, caller, now, self._open_ticks)
 
     def forget_plan(self) -> None:
-        """Count what is ahead anew: somebody on this node changed schedules and wants to see it."""
+        """Invalidate the planned counts, so that a schedule change shows immediately."""
         for _, ahead in self._seen.values():
             ahead.forget()
 

@@ -1,4 +1,4 @@
-"""What starts next: one by one what starts seldom, and by their pace jobs that start all the time."""
+"""Upcoming runs: infrequent jobs listed individually, frequent jobs grouped by interval."""
 
 from contextlib import aclosing
 from datetime import datetime, timedelta
@@ -19,7 +19,7 @@ from croncord.service.schemas import Json, Time, View
 from croncord.state.state import ClusterState
 
 OFTEN_SECONDS = 3600
-"""Jobs with no more than this between two ticks start often."""
+"""Jobs with at most this interval count as frequent."""
 _SELDOM_TOLD, _NAMED = 8, 3
 _BATCH = 50
 
@@ -40,7 +40,6 @@ class Pace(View, frozen=True, kw_only=True):
     every_seconds: int
     total: int
     jobs: list[NextJob]
-    """The next three of them."""
 
 
 class Coming(View, frozen=True, kw_only=True):
@@ -51,10 +50,10 @@ class Coming(View, frozen=True, kw_only=True):
     """
 
     seldom: list[NextJob]
-    """The next eight of the jobs with more than an hour between their ticks, and of runs asked for. While
-    there are fewer, also others that are due after the hour."""
+    """The next eight runs that are delayed manual runs or belong to jobs with an interval over an
+    hour. If there are fewer, frequent jobs that are due after the next hour fill the list."""
     often: list[Pace]
-    """The others that are due within the hour, by pace, the fastest first."""
+    """Frequent jobs that are due within the hour, shortest interval first."""
 
 
 async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks) -> Json:
@@ -66,7 +65,7 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
     seldom: list[NextJob] = []
     later: list[NextJob] = []
     often: dict[int, list[tuple[datetime, str, Job]]] = {}
-    # With a minute more: a tick is decided before it is due, and then the next one counts.
+    # Add a minute: a run is scheduled before it is due, and then the job's next time applies.
     hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
     async with aclosing(open_ticks.in_order(state, job_ids_in_reach(state, caller))) as due:
         count = 0
@@ -104,7 +103,7 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
 
 
 def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
-    """Return runs that wait for a time that somebody asked for."""
+    """Return the next manual runs that were requested for a later time."""
     later = [run for job_id in state.jobs_with_later_runs() for run in state.later_runs(job_id)]
     jobs = ((run, state.jobs.get(run.job_id)) for run in later)
     seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
@@ -113,7 +112,7 @@ def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
 
 
 def _once(job: Job, at: datetime) -> NextJob:
-    """Return a run that was asked for; the job's own schedule does not say why it is due."""
+    """Return the entry for a delayed manual run, with `@at` instead of the job's schedule."""
     schedule = [f"@at {iso_utc(at)}"]
     return msgspec.structs.replace(_told(job, at), schedule=schedule, timezone="UTC")
 

@@ -23,7 +23,7 @@ from croncord.state.jobs_apply import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
 
 _LOOKED_AT = 10_000
-"""So many scheduled times are searched for those that the calendars allow."""
+"""Maximum scheduled times searched for those that the calendars allow."""
 _MANUAL = ("@manual",)
 
 
@@ -48,7 +48,7 @@ class JobWarnings:
         self._starts: dict[str, frozenset[str]] = {}
 
     async def of(self, spec: JobSpec, old: Job | None, wrong: Collection[str] = ()) -> list[str]:
-        """Return the warnings for saving `spec` over `old`, except about the `wrong` fields."""
+        """Return the warnings for saving `spec` over `old`, ignoring the `wrong` fields."""
         found = []
         if spec.schedule != _MANUAL and not any(name in wrong for name in TIMING_FIELDS):
             found += await self._schedule(spec, old)
@@ -169,7 +169,7 @@ class JobWarnings:
             )
 
     def _first_steps(self, name: str) -> frozenset[str]:
-        """Return the jobs without upstream jobs from which this one is reached."""
+        """Return the root jobs from which this job is reached."""
         for each in upstream_first([name], self._upstream, done=self._starts):
             found = (self._starts.get(upstream, frozenset()) for upstream in self._upstream(each))
             self._starts[each] = frozenset[str]().union(*found) or frozenset({each})

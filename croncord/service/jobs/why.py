@@ -1,4 +1,4 @@
-"""Why: what became of a tick and by which decisions, and what stands between a job and its next run."""
+"""Explains what happened at a scheduled time, and what blocks a job's next run."""
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
@@ -30,17 +30,17 @@ _MILLISECOND = timedelta(milliseconds=1)
 
 
 class Nearest(msgspec.Struct, frozen=True, kw_only=True):
-    """What lies around a time."""
+    """The run records and scheduled times closest to a given time."""
 
     rows: tuple[Run, ...]
-    """Those of the nearest nominal time that has any, one per node of an every-node job."""
+    """Runs of the nearest scheduled time that has any; one per node for an every-node job."""
     before: datetime | None
-    """The schedule's last tick not after the time asked for, as the job was defined then."""
+    """Last scheduled time at or before the given time, by the job definition at that time."""
     after: datetime | None
 
 
 def nearest(state: ClusterState, ledger: Ledger, job: Job, at: datetime) -> Nearest:
-    """Look in the open rows, in the ledger and in the schedule."""
+    """Search the active runs, the run history and the schedule around `at`."""
     rows = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
     rows |= {run.id: run for run in state.recent.get(job.id, ())}
     rows |= {run.id: run for run in state.runs_of_job(job.id)}
@@ -59,7 +59,7 @@ def nearest(state: ClusterState, ledger: Ledger, job: Job, at: datetime) -> Near
 
 
 def definition_at(state: ClusterState, job: Job, at: datetime) -> Job:
-    """Return the definition that held at a time, or the oldest that is kept."""
+    """Return the job version in effect at `at`, or the oldest retained version."""
     return state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
 
 
@@ -90,7 +90,7 @@ _DAY = timedelta(days=1)
 
 
 class WhyService:
-    """Answers questions about single ticks."""
+    """Explains why a job did or did not run at a given time."""
 
     def __init__(
         self,
@@ -103,12 +103,11 @@ class WhyService:
         self._node_reports = node_reports
 
     async def tell(self, caller: Caller, ref: str, at: str = "", *, stale: bool = False) -> Json:
-        """Tell what became of the tick nearest to `at`, why, and what comes next.
+        """Explain the outcome of the scheduled time nearest to `at`, and what happens next.
 
-        An empty `at` asks about now and tells the last row there is.
-        `at` without an offset is a time on the clock of the job's zone. `reason` is the rule or
-        fault that kept it from running, also where the schedule never had such a tick. Raises
-        NotFound, and Invalid for a time that cannot be read.
+        An empty `at` means now and selects the latest run record. A time without an offset is in
+        the job's time zone. `reason` is the rule or failure that prevented the run, even if the
+        schedule never produced that time. Raises NotFound, or Invalid if `at` cannot be parsed.
         """
         agreed = await self._state_client.read(stale=stale)
         job = job_in_reach(agreed, caller, find_job(agreed, caller, ref))
@@ -149,7 +148,7 @@ class WhyService:
 
 
 class _Answer:
-    """Chooses between the row, the schedule and its absence."""
+    """Builds the explanation from the run records or, without any, from the schedule."""
 
     def __init__(
         self, state: ClusterState, job: Job, asked: datetime | None, now: datetime, near: Nearest
@@ -174,7 +173,7 @@ class _Answer:
         return _found(tick, *self._without_row(tick))
 
     def of_clock_change(self, change: ClockChange) -> Json:
-        """Answer for a wall time that the clocks skipped, or passed a second time."""
+        """Explain a local time that a clock change skipped or repeated."""
         reason = Reason(change.reason)
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
         rule = f"{RULES[reason]} {self._job.spec.dst}"
@@ -265,7 +264,7 @@ def _told(text: str, at: datetime | None = None, rule: str | None = None) -> Ste
 
 
 def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | None]:
-    """Return the instant, and the wall time if that is what was given."""
+    """Parse `at` into an instant, plus the local time if it had no offset."""
     if not at:
         return now, None
     try:
@@ -285,7 +284,7 @@ def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | N
 
 
 def _change_at(job: Job, asked: datetime, wall: datetime | None) -> ClockChange | None:
-    """Return the clock change that kept the schedule from running at the time asked for."""
+    """Return the clock change that prevented a run at the requested time, if any."""
     spec = job.spec
     schedule = job_schedule(spec, job.id, job.anchor)
     for change in clock_changes(schedule, asked - _DAY, asked + _DAY):

@@ -1,4 +1,4 @@
-"""The last runs of each job as figures, for so many jobs and no more."""
+"""Per-job metrics about recent runs, for a limited number of jobs."""
 
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
@@ -18,9 +18,9 @@ from croncord.service.lookup import job_ids_in_reach
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
-"""Jobs that get series of their own, the oldest first; the others are counted."""
+"""Maximum jobs with their own series, oldest first. The others are only counted."""
 LOOKUPS_MAX: Final = 50
-"""How many jobs, per page, the ledger is asked about."""
+"""Maximum run history lookups per scrape."""
 
 
 class _Known(NamedTuple):
@@ -38,7 +38,10 @@ class _Summary(NamedTuple):
 
 
 class JobMetrics:
-    """Remembers, per job, the last success that its last few rows do not show any more."""
+    """Per-job metrics.
+
+    Caches each job's last success once it is no longer among its recent runs.
+    """
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -46,13 +49,13 @@ class JobMetrics:
         self._lookups = 0
 
     async def families(self, state: ClusterState, caller: Caller) -> AsyncIterator[Family]:
-        """Yield the figures of the jobs that the caller may know of."""
+        """Yield the metrics of the jobs that the caller can see."""
         self._lookups = LOOKUPS_MAX
         job_ids = job_ids_in_reach(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
         omitted = len(oldest_first) - len(shown)
-        # Callers with other tags share it, so only deleted jobs are forgotten.
+        # The cache is shared by callers with different tags, so evict only deleted jobs.
         self._known = {key: known for key, known in self._known.items() if key in state.jobs}
         summaries = [
             ({"job_name": job.name}, self._summary(state, job)) async for job in paced(shown)

@@ -1,4 +1,4 @@
-"""What became of runs while this process watched. Every node counts every row of the cluster."""
+"""Metrics for runs that finished since this process started. Each node counts the whole cluster."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -16,11 +16,11 @@ from croncord.state.state import Outcome
 _FINAL: Final = [state for state in RunState if state not in OPEN_STATES]
 _SECOND: Final = timedelta(seconds=1)
 _ON_TIME: Final = frozenset({Trigger.SCHEDULE, Trigger.EVERY_NODE})
-"""Triggers whose runs are meant to start at their time."""
+"""Triggers whose runs should start at their scheduled time."""
 
 
 class RunTally:
-    """Counts rows as they become final, how late they began and how long they took."""
+    """Counts finished runs, and records their start delay and duration."""
 
     def __init__(self, replica: Replica) -> None:
         self._states: Counter[str] = Counter()
@@ -31,7 +31,7 @@ class RunTally:
 
     def _applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
         if isinstance(command, CloseLogs | RaiseAlarms):
-            return  # these rows were final before; only what is known of them is new
+            return  # these commands only update runs that had already finished
         for row in outcome.rows:
             if not row.is_open:
                 self._count(row)
@@ -47,7 +47,6 @@ class RunTally:
             self._durations.observe(max(0.0, (row.finished_at - row.started_at) / _SECOND))
 
     def families(self) -> Iterator[Family]:
-        """Yield what was counted."""
         watched = "counted cluster-wide since this node started"
         yield counter(
             "croncord_runs_ended_total",

@@ -1,4 +1,4 @@
-"""What `/metrics` says about the cluster as this node sees it. Nothing here waits."""
+"""Cluster metrics for `/metrics`, as seen by this node. Never waits for other nodes."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ from croncord.service.state_client import StateClient
 
 
 class MetricsService:
-    """Gathers figures from the agreed state, the Raft status and what nodes report."""
+    """Collects metrics from the replicated state, the Raft status and node reports."""
 
     def __init__(
         self, state_client: StateClient, cluster: ClusterService, ledger: Ledger, name: str
@@ -33,9 +33,9 @@ class MetricsService:
         self._jobs = JobMetrics(ledger)
 
     async def families(self, caller: Caller) -> list[Family]:
-        """Return all metrics, as far as they are about jobs that the caller can see.
+        """Return all metrics, restricted to the jobs that the caller can see.
 
-        The results of runs are counted for all jobs together, so limited callers do not get them.
+        Run results are counted across all jobs, so limited callers do not get them.
         """
         found = [*self._raft(), *self._work(caller)]
         if not caller.is_limited:

@@ -1,4 +1,4 @@
-"""Runs that wait for a second person: who may approve or refuse them, and doing so."""
+"""Approval and rejection of runs that require a second user's approval."""
 
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.record import Run
@@ -13,14 +13,14 @@ from croncord.state.commands import DecideApproval
 
 
 class ApprovalService:
-    """What people do with runs that wait for approval."""
+    """Lists, approves and rejects runs that await approval."""
 
     def __init__(self, state_client: StateClient, runs: RunService) -> None:
         self._state_client = state_client
         self._runs = runs
 
     def waiting(self, caller: Caller) -> Rows:
-        """Return the runs that wait for approval, the oldest first, by this node's own copy."""
+        """Return the runs that await approval, oldest first. Reads the local state."""
         state = self._state_client.state
         found = [
             run
@@ -30,7 +30,7 @@ class ApprovalService:
         return [run_json(run) for run in sorted(found, key=lambda run: run.id)]
 
     def may_approve(self, caller: Caller, run_id: str) -> bool:
-        """Whether the run waits for approval, and the caller's would do."""
+        """Whether the run awaits approval and the caller can approve it."""
         run = self._state_client.state.open_runs.get(run_id)
         if run is None or run.approval is None or not run.awaits_approval:
             return False
@@ -41,11 +41,11 @@ class ApprovalService:
         )
 
     async def approve(self, caller: Caller, run_id: str) -> Json:
-        """Let a run start that somebody else asked for. Twice is once."""
+        """Approve a run that another user requested. Idempotent."""
         return await self._decide(caller, run_id, is_approved=True)
 
     async def refuse(self, caller: Caller, run_id: str, note: str = "") -> Json:
-        """End a run that waits for approval; `note` says why."""
+        """Reject a run that awaits approval; `note` is the reason."""
         return await self._decide(caller, run_id, is_approved=False, note=note)
 
     async def _decide(

@@ -105,7 +105,7 @@ class RunScan:
 
 
 def job_ids_of(state: ClusterState, ref: str) -> tuple[str, ...]:
-    """Return the ids that a job's id or name stands for; an unknown one may be a deleted job's id."""
+    """Resolve a job ID or name to IDs. An unknown value may be a deleted job's ID."""
     job = state.job_named(ref)
     if ref in state.jobs or job is None:
         return state.deleted.get(ref, (ref,))

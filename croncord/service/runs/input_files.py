@@ -1,7 +1,7 @@
-"""The files that somebody starts a run with.
+"""Input files of a run.
 
-They are kept as those that a run leaves, under the run's id: on three nodes, until its row goes. The node
-that took them stores them before the run is agreed on, so whoever starts the script finds them.
+They are stored like artifacts: under the run ID, on three nodes, until the run record is deleted.
+The receiving node stores them before the run is committed, so the executing node can find them.
 """
 
 import hashlib
@@ -23,23 +23,23 @@ from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker
 
 BYTES_MAX: Final = 256 * 2**20
-"""Of all files that a run is started with."""
+"""Limit for all input files of a run together."""
 
 
 class GivenFile(NamedTuple):
-    """A file for a parameter."""
+    """An uploaded file for a parameter."""
 
     name: str
     pieces: AsyncGenerator[bytes, None]
-    """What is in it; to be read once."""
+    """The content; can be read only once."""
 
 
 Files = Mapping[str, GivenFile]
-"""By parameter."""
+"""Input files by parameter name."""
 
 
 class GivenFilesService:
-    """Keeps them on this node, and finds those of earlier runs."""
+    """Stores input files on this node, and retrieves those of earlier runs."""
 
     def __init__(self, state_client: StateClient, logs: RunLogs, name: str) -> None:
         self._state_client = state_client
@@ -48,7 +48,7 @@ class GivenFilesService:
 
     @asynccontextmanager
     async def kept_for(self, run_id: str, files: Files) -> AsyncIterator[GivenFiles | None]:
-        """Keep them while a run is started with them, and forget them if it was not.
+        """Store the files while a run is created, and delete them if it was not.
 
         Raises TooLarge, StoreError, Conflict.
         """
@@ -58,12 +58,12 @@ class GivenFilesService:
         key = LogKey(run_id, 0).files
         try:
             yield await self._keep(key, files)
-        except OutcomeUnknown:  # it may have been started
+        except OutcomeUnknown:  # the run may have been created
             raise
         except BaseException:
             await self._drop_unused(key)
             raise
-        await self._drop_unused(key)  # the same wish may have made another run before
+        await self._drop_unused(key)  # a retry may have returned an earlier run
 
     async def _drop_unused(self, key: LogKey) -> None:
         if self._state_client.state.run(key.run_id) is None:
@@ -112,9 +112,9 @@ class GivenFilesService:
         return {file.name: file.sha256 for file in listing.files}
 
     async def of_earlier(self, run: Run, spec: JobSpec, instead: Files) -> Files:
-        """Return the files of an earlier run for which no other is given, as its job asks for them now.
+        """Return `instead` plus the earlier run's files for the job's other file parameters.
 
-        Raises Conflict when they are not to be had.
+        Raises Conflict if those files are unavailable.
         """
         wanted = {it.name for it in spec.parameters if it.kind == "file"} - instead.keys()
         if run.given is None or wanted.isdisjoint(run.given.names):
@@ -148,12 +148,12 @@ async def read_checksums(files: Files) -> dict[str, str]:
 
 
 def stored_files(logs: RunLogs, given: GivenFiles) -> StoredFiles:
-    """Return the files that a run was started with, for reading."""
+    """Return a reader for a run's input files."""
     return StoredFiles(logs, LogKey(given.run, 0), given.files, given.replicas)
 
 
 def file_name(text: str) -> str:
-    """Return how a file is called for the script, whatever who sent it says of its directory."""
+    """Return a safe file name for the script, without any directory sent by the client."""
     name = PurePosixPath(PureWindowsPath(text).name).name
     plain = "".join(letter for letter in name if letter.isprintable()).strip()
     short = plain.encode()[-PART_BYTES_MAX:].decode(errors="ignore")

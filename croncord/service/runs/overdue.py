@@ -23,7 +23,7 @@ from croncord.state.reservations import tags_of
 from croncord.state.state import ClusterState
 
 AFTER: Final = timedelta(seconds=60)
-"""A node that restarts is back before."""
+"""Long enough for a node to restart."""
 _SHOWN: Final = 100
 
 
@@ -35,15 +35,15 @@ class StrandedRun(View, frozen=True, kw_only=True):
     run: str
     due_at: Time
     reason: str
-    """Why it has not started, in words."""
+    """Human-readable reason why the run has not started."""
 
 
 def stranded_runs(
     state_client: StateClient, caller: Caller | None, node_reports: Sequence[NodeReport]
 ) -> list[StrandedRun]:
-    """Return those that the caller may know of, the oldest first, a hundred at most.
+    """Return up to 100 overdue runs that the caller may see, oldest first.
 
-    None stands for the node itself, which may know of all.
+    A `caller` of None is the node itself, which sees all runs.
     """
     return list(islice(_stranded(state_client, caller, node_reports), _SHOWN))
 
@@ -83,7 +83,7 @@ def _is_for_leaving_worker(state: ClusterState, run: Run) -> bool:
 
 
 class _Reasons:
-    """Explains late runs at one moment. Looks at the nodes once for all runs with the same needs."""
+    """Explains overdue runs. Checks the nodes once for all runs with the same requirements."""
 
     def __init__(
         self, state: ClusterState, leader: str, node_reports: Sequence[NodeReport]

@@ -1,4 +1,4 @@
-"""The values that somebody starts a job with: checked against its parameters, secret ones sealed."""
+"""Validation of a run's input values against the job's parameters, and encryption of secrets."""
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
@@ -15,7 +15,7 @@ from croncord.service.patterns import PatternChecker
 
 
 class RunValues(NamedTuple):
-    """What a run gets besides what its job says."""
+    """The values that a run gets in addition to its job's definition."""
 
     environment: dict[str, str]
     secrets: tuple[GivenSecret, ...] = ()
@@ -32,11 +32,11 @@ async def run_values(
     kept: Iterable[GivenSecret] = (),
     files: Collection[str] = (),
 ) -> RunValues:
-    """Return what somebody gave as the run gets it. Raises Invalid naming each wrong value.
+    """Validate and convert a run's input values. Raises Invalid for each invalid value.
 
-    A parameter may be given as a variable too. `kept` are secret ones of an earlier run, which count where
-    no other is given. What is not given at all has its default. `files` names the parameters that are
-    given a file.
+    A parameter can also be passed as a variable. `kept` holds the secret parameters of an earlier
+    run, used where no new value is given. Omitted parameters get their default. `files` names the
+    parameters that have an uploaded file.
     """
     declared = {parameter.name: parameter for parameter in spec.parameters}
     given = dict.fromkeys((*parameters, *files))

@@ -1,4 +1,4 @@
-"""What a pending run waits for, as a sentence: the rule that holds it back now, and who holds it."""
+"""Explanations of why a queued run is waiting: the blocking rule, run or node."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -19,7 +19,7 @@ from croncord.state.state import ClusterState
 
 
 def without_cpu_limits(node_reports: Sequence[NodeReport]) -> frozenset[str]:
-    """Return the nodes that said that they cannot hold runs to `limits.cpu_percent`."""
+    """Return the nodes that report that they cannot enforce `limits.cpu_percent`."""
     return frozenset(each.vitals.name for each in node_reports if not each.vitals.holds_cpu)
 
 
@@ -30,9 +30,9 @@ def waits_for(
     leader: str | None,
     node_reports: Sequence[NodeReport] = (),
 ) -> Step:
-    """Tell why a pending run does not run yet, in the order in which the leader asks.
+    """Explain why a queued run has not started.
 
-    Its instant, its node's claim, its turn, its locks, a node.
+    Checks in the leader's order: due time, claim, concurrency policy, locks, node availability.
     """
     if leader is None:
         return _told(run, "is waiting because the cluster has no leader or has lost quorum")
@@ -52,7 +52,7 @@ def waits_for(
 
 
 def _then(state: ClusterState, run: Run) -> str:
-    """Say what a run that waits for its time will find then, as things stand."""
+    """Describe how current pauses and calendars will affect a run requested for later."""
     job = state.jobs.get(run.job_id)
     if job is not None and (pause := pause_when_due(run, job, is_cluster_paused=state.paused)):
         paused = "job" if pause is Reason.PAUSED else "cluster"
@@ -63,7 +63,7 @@ def _then(state: ClusterState, run: Run) -> str:
 
 
 def held_up(state: ClusterState, run: Run) -> Step | None:
-    """Tell which other run it waits for; a run that has its node waits for one that was taken for lost."""
+    """Explain which other run blocks this one. An assigned run waits only for a lost run."""
     job = state.job_version(run.job_id, run.job_version)
     return None if job is None else _turn(state, run, job) or _lock(state, run)
 
@@ -74,7 +74,7 @@ def _lock(state: ClusterState, run: Run) -> Step | None:
 
 
 def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
-    """Tell whose end it waits for: that of its backfill's others, or of an earlier run."""
+    """Explain a wait for other runs of the backfill, or for an earlier run of the job."""
     if run.trigger is Trigger.BACKFILL:
         active = len(active_in_backfill(state, run))
         if active < run.max_parallel:
@@ -113,7 +113,7 @@ def no_node(
         return Reason.NODE_DOWN
     pressed = _pressed(node_reports)
     up = [node for node in up if node.name not in pressed]
-    asked = [node for node in up if node.name != leader] or up  # the leader itself runs last
+    asked = [node for node in up if node.name != leader] or up  # the leader is the last resort
     return None if any(state.has_room(node.name, run.id) for node in asked) else Reason.NO_CAPACITY
 
 
@@ -134,7 +134,7 @@ def refusing_nodes(state: ClusterState, run: Run, job: Job) -> str:
 
 
 def _pressed(node_reports: Sequence[NodeReport]) -> dict[str, str]:
-    """Return the nodes that take no new runs, and what they are short of."""
+    """Return the nodes under resource pressure, which take no new runs, and the cause."""
     return {each.vitals.name: each.vitals.pressure for each in node_reports if each.vitals.pressure}
 
 

@@ -63,7 +63,7 @@ class RunRequest(NamedTuple):
 
 
 class RepeatedRuns:
-    """Tells a retry of a request from a different request with the same idempotency key."""
+    """Distinguishes a retry from a different request with the same idempotency key."""
 
     def __init__(
         self,

@@ -70,8 +70,8 @@ class RerunService:
     ) -> Json:
         """Resume a workflow run from a step that did not succeed.
 
-        Twice for the same run gives the first answer. `environment` takes the place of the run's own,
-        `parameters` that of single values.
+        A second call for the same run returns the first result. `environment` replaces the run's
+        environment; `parameters` overrides individual values.
         """
         run, job = await self._repeatable(caller, run_id)
         if run.is_open or run.state is RunState.SUCCEEDED:

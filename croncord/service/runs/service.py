@@ -1,4 +1,4 @@
-"""Runs: the launch ledger, open rows and final ones together; kill, resolve."""
+"""Runs: queries over active runs and the run history, and killing and resolving runs."""
 
 import asyncio
 import re
@@ -49,7 +49,7 @@ _CURSOR = re.compile(r"[0-9a-v]{24}0?")
 
 
 class RunService:
-    """What people do with runs."""
+    """Lists, reads, kills and resolves runs."""
 
     def __init__(
         self,
@@ -86,11 +86,11 @@ class RunService:
         cursor: str = "",
         stale: bool = False,
     ) -> Json:
-        """Return a page of runs, newest nominal time first: `{items, next_cursor, skipped}`.
+        """Return a page of runs, newest scheduled time first: `{items, next_cursor, skipped}`.
 
-        `since` is inclusive, `until` exclusive; both are about the nominal time. `skipped` says what
-        becomes of skipped ticks: all are items, none is, or long series of them are told in short;
-        with `unpaused` so too, but without those of paused jobs, unless a reason is asked for.
+        `since` (inclusive) and `until` (exclusive) apply to the scheduled time. `skipped` controls
+        skipped runs: `all` lists them, `none` omits them, and `series` summarizes long series.
+        `unpaused` is like `series`, but omits those of paused jobs unless `reason` is set.
         """
         caller.require("viewer")
         check_limit(limit)
@@ -100,7 +100,7 @@ class RunService:
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         agreed = await self._state_client.read(stale=stale)
-        # In the order of a run's life, so that a run that advances between two reads is not missed.
+        # In lifecycle order, so that a run that advances between two reads is not missed.
         states = [it for it in RunState if it in values_of(state)]
         filters = [
             RunFilter(state=s, reason=r, node=n, trigger=t, since=since, until=until)
@@ -143,7 +143,7 @@ class RunService:
         }
 
     async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
-        """Return a run, with the nodes that say they hold its output."""
+        """Return a run, with the nodes that report having its logs."""
         agreed = await self._state_client.read(stale=stale)
         run = self._find(agreed, caller, run_id)
         waits = ""
@@ -181,7 +181,7 @@ class RunService:
     async def log(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
     ) -> tuple[LogKey, Holders, Json]:
-        """Return the key of an attempt's output, the nodes that should hold it, and the run."""
+        """Return the key of an attempt's logs, the nodes that should have them, and the run."""
         run = self._find(await self._state_client.read(stale=stale), caller, run_id)
         if attempt in (None, run.attempt):
             holders = self._holders(run.id, run.replicas)
@@ -199,9 +199,9 @@ class RunService:
     async def files(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
     ) -> tuple[StoredFiles, Json]:
-        """Return the files that an attempt left, the last one if none is named, and the run.
+        """Return the artifacts of an attempt (default: the last), and the run.
 
-        Before the first attempt, 0, there are those that it was started with.
+        Attempt 0 returns the input files.
         """
         if attempt == 0:
             run = self._find(await self._state_client.read(stale=stale), caller, run_id)
@@ -216,7 +216,7 @@ class RunService:
     async def recent(
         self, caller: Caller, job_ids: Iterable[str], n: int = 30
     ) -> dict[str, Sequence[RunSummary]]:
-        """Return the last `n` rows of each job in short, newest first, from this node's own copy."""
+        """Return summaries of each job's last `n` runs, newest first. Reads the local state."""
         return {
             job_id: self._newest(agreed, job_id, n)
             async for job_id in paced(job_ids)
@@ -224,18 +224,18 @@ class RunService:
         }
 
     def active_counts(self, caller: Caller) -> Counter[RunState]:
-        """Return how many of the caller's runs are queued and running, by this node's own copy."""
+        """Count the queued and running runs that the caller can see. Reads the local state."""
         agreed = self._state_client.state
         return Counter(run.state for run in open_runs_of(agreed, job_ids_in_reach(agreed, caller)))
 
     def _newest(self, agreed: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
         rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
         open_runs = sorted(agreed.runs_of_job(job_id), key=lambda run: run.id)[-n:]
-        rows |= {run.id: summary_of(run) for run in open_runs}  # a lost one may be open again
+        rows |= {run.id: summary_of(run) for run in open_runs}  # a lost run may be active again
         return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
 
     def check_reach(self, caller: Caller, run_id: str, job_id: str) -> None:
-        """Raise NotFound when the job of a run that was found before is out of reach by now."""
+        """Raise NotFound if the caller has lost access to a run that was found earlier."""
         agreed = self._state_client.state
         if not sees_job_id(agreed, caller, job_id):
             run = agreed.run(run_id) or self._ledger.get(run_id)
@@ -243,12 +243,12 @@ class RunService:
                 raise _no_run(run_id)
 
     def may_start(self, caller: Caller, job_id: str) -> bool:
-        """Whether the caller may start that job, by this node's own copy."""
+        """Whether the caller may start the job. Reads the local state."""
         job = self._state_client.state.jobs.get(job_id)
         return job is not None and caller.may_job("run", job.spec.tags)
 
     def may_kill(self, caller: Caller, run_id: str) -> bool:
-        """Whether the caller may end that run if it is open, by this node's own copy."""
+        """Whether the run is active and the caller may kill it. Reads the local state."""
         agreed = self._state_client.state
         run = agreed.open_runs.get(run_id)
         if run is None or is_own_trial(caller, run):
@@ -257,14 +257,14 @@ class RunService:
         return caller.may_job("run", job.spec.tags if job else ())
 
     def has_ended(self, run_id: str) -> bool:
-        """Whether nothing more will happen to the run, by this node's own copy."""
+        """Whether the run has finished. Reads the local state."""
         agreed = self._state_client.state
         if run_id in agreed.open_runs:
             return False
         return (agreed.run(run_id) or self._ledger.get(run_id)) is not None
 
     def started(self, caller: Caller, value: Run | str) -> Json:
-        """Turn the outcome of a TriggerRun into a run: the row, or the id of one long since final."""
+        """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
             return run_json(value)
         return run_json(self._find(self._state_client.state, caller, value))
@@ -272,7 +272,7 @@ class RunService:
     # Changing
 
     async def kill(self, caller: Caller, run_id: str, *, grace_seconds: int | None = None) -> Json:
-        """Ask for the end of a run; asking again changes nothing. Conflict when it has ended."""
+        """Request that a run be killed. Idempotent. Raises Conflict if it has finished."""
         caller.require_some_job("run")
         if grace_seconds is not None and not 0 <= grace_seconds <= KILL_GRACE_SECONDS_MAX:
             message = f"must be an integer from 0 to {KILL_GRACE_SECONDS_MAX}"
@@ -288,7 +288,7 @@ class RunService:
     async def resolve(
         self, caller: Caller, run_id: str, *, state: Literal["succeeded", "failed"], note: str = ""
     ) -> Json:
-        """Close a lost run by hand, as somebody who knows how it ended."""
+        """Manually set the result of a lost run."""
         run = self._find(await self._state_client.read(), caller, run_id, "run")
         if run.state is not RunState.LOST or run.node is None:
             raise Conflict(
@@ -321,10 +321,10 @@ class RunService:
             )
         return run_json(self._find(self._state_client.state, caller, run.id))
 
-    # Finding
+    # Lookup
 
     def _progress(self) -> dict[str, float]:
-        """Return what running scripts told as `::progress`, as their nodes last reported it."""
+        """Return the last reported `::progress` of each running script."""
         told: dict[str, float] = {}
         for report in self._node_reports():
             told |= report.vitals.progress
@@ -340,9 +340,9 @@ class RunService:
         limit: int,
         before: str = "",
     ) -> Sequence[Run]:
-        """Return open and final rows in the caller's reach, newest first.
+        """Return the active and finished runs that the caller can see, newest first.
 
-        `job` may be an id or a name; a name that no job has means deleted jobs that had it.
+        `job` is an ID or a name. A name that no job has selects the deleted jobs that had it.
         """
         where = msgspec.structs.replace(where, job_ids=job_ids_in_reach(agreed, caller))
         found: list[Run] = []
@@ -355,11 +355,10 @@ class RunService:
         return [run_in_reach(agreed, self._ledger, caller, run) async for run in paced(shown)]
 
     def row(self, agreed: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
-        """Return the row of that id, to whose job the caller may do that. Raises NotFound, Forbidden."""
+        """Return a run if the caller may perform `act` on it. Raises NotFound, Forbidden."""
         return self._find(agreed, caller, run_id, act)
 
     def _find(self, agreed: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
-        """Return a run to whose job the caller may do that. Raises NotFound, Forbidden."""
         caller.require_some_job(act)
         run = agreed.open_runs.get(wanted) or self._ledger.get(wanted) or agreed.run(wanted)
         if run is not None and is_own_trial(caller, run):
@@ -372,12 +371,12 @@ class RunService:
         return run_in_reach(agreed, self._ledger, caller, run)
 
     def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:
-        """Return the nodes that should hold an output: who was named, and who replaced them."""
+        """Return the nodes that should have a log: the assigned replicas and replacements."""
         now = keepers(run_id, replicas, members_of(self._state_client.state))
         return list(dict.fromkeys((*replicas, *now)))
 
     async def _copies(self, key: LogKey, holders: Iterable[str]) -> dict[str, LogStatus]:
-        """Ask each holder; those that do not answer in time are left out."""
+        """Return the log status from each holder that responds in time."""
         names = list(holders)
         answers = await asyncio.gather(*(self._held_by(name, key) for name in names))
         return {
@@ -385,7 +384,7 @@ class RunService:
         }
 
     async def _whole(self, run_id: str, ended: Attempt) -> Holders:
-        """Return who has all of the output of an attempt that another one followed."""
+        """Return the nodes that have the complete logs of an earlier attempt."""
         holders = self._holders(run_id, ended.replicas)
         held = await self._copies(LogKey(run_id, ended.number), holders)
         return [name for name, status in held.items() if _is_whole(ended.log, status)]
@@ -418,7 +417,7 @@ class RunService:
             async with asyncio.timeout(COPIES_SECONDS):
                 return await self._peers.log_status(node.http, key)
         except (CronCordError, TimeoutError):
-            return None  # a node that does not answer is not named as a holder
+            return None  # an unreachable node is not listed as a holder
 
 
 def _no_run(run_id: str) -> NotFound:
@@ -429,12 +428,12 @@ def _no_run(run_id: str) -> NotFound:
 
 
 def open_log(run: Json, key: LogKey) -> bool:
-    """Whether the attempt's output may still grow."""
+    """Whether the attempt's logs can still grow."""
     return bool(run["attempt"] == key.attempt and run["state"] in OPEN_STATES)
 
 
 def _with_progress(run: Run, told: Mapping[str, float]) -> Run:
-    """Return a running run with its progress as of now; the rest of it is known at its end."""
+    """Add the current progress to a running run. Its other messages arrive when it finishes."""
     if run.state is not RunState.RUNNING or run.id not in told:
         return run
     messages = msgspec.structs.replace(run.messages, progress=told[run.id])
@@ -442,7 +441,7 @@ def _with_progress(run: Run, told: Mapping[str, float]) -> Run:
 
 
 def _is_whole(log: LogInfo, status: LogStatus) -> bool:
-    """Whether a copy of an output that is over has all of it, as far as that is known."""
+    """Whether a copy of a closed log is complete; True if there is no checksum to compare."""
     return not log.sha256 or status.info.sha256 == log.sha256
 
 

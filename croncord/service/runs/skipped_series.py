@@ -1,4 +1,4 @@
-"""Long series of skipped ticks in a list of runs, as one entry each."""
+"""Collapses long series of skipped runs into single entries of a run list."""
 
 from collections.abc import Awaitable, Sequence
 from datetime import datetime
@@ -13,19 +13,19 @@ from croncord.domain.runs.record import Run
 from croncord.service.schemas import Json, Time, View
 
 LONG: Final = 4
-"""So many skipped ticks in a row are a series; fewer are shown as they are."""
+"""Minimum number of consecutive skipped runs that are collapsed."""
 COUNTED_MAX: Final = 1000
 _BEHIND = "0"
-"""Behind an id, it makes what comes after that id and before the next one."""
+"""Appended to a run ID, gives a cursor that sorts between that ID and the next higher one."""
 
 
 class Series(msgspec.Struct, frozen=True, kw_only=True):
-    """Skipped ticks that follow each other in the list."""
+    """Consecutive skipped runs in a run list."""
 
     after: str
-    """The run in the list that it follows; empty at the beginning."""
+    """ID of the preceding run in the list; empty at the start of the list."""
     ticks: tuple[Run, ...]
-    """The newest first, no more than `COUNTED_MAX`."""
+    """Newest first, at most `COUNTED_MAX`."""
     is_more: bool
 
 
@@ -36,22 +36,20 @@ class SeriesView(View, frozen=True, kw_only=True):
     """
 
     after: str
-    """The run in the list that they follow; empty at its beginning."""
     count: int
     is_more: bool
-    """Whether there are more than were counted."""
+    """Whether the series has more runs than `count`."""
     since: Time
-    """Nominal time of the oldest that was counted."""
+    """Scheduled time of the oldest counted run."""
     until: Time
-    """Nominal time of the newest."""
+    """Scheduled time of the newest run."""
     job: str | None
-    """The job, if all are of one."""
+    """Set if all runs belong to the same job."""
     reason: str | None
-    """Why, if all have one reason."""
+    """Set if all runs were skipped for the same reason."""
 
 
 def series_json(series: Series) -> Json:
-    """Return a series as the API gives it."""
     ticks = series.ticks
     jobs, reasons = {run.job for run in ticks}, {run.reason for run in ticks}
     view = SeriesView(
@@ -76,13 +74,16 @@ class Page(Protocol):
     def __call__(
         self, which: Which, most: int, before: str, **period: datetime
     ) -> Awaitable[Sequence[Run]]:
-        """Return at most `most` runs with ids below `before`; `period` is `since`, `until` or both."""
+        """Return up to `most` runs with IDs below `before`.
+
+        `period` is `since`, `until` or both.
+        """
 
 
 async def shorten(
     page: Page, *, limit: int, before: str
 ) -> tuple[list[Run], list[Series], str | None]:
-    """Return rows and series, and the cursor behind them, None at the end of the list."""
+    """Return the runs, the collapsed series and the next cursor (None on the last page)."""
     shown: list[Run] = []
     series: list[Series] = []
     at = before
@@ -110,7 +111,7 @@ async def shorten(
 
 
 async def _series_from(page: Page, first: Sequence[Run], before: str) -> tuple[list[Run], str]:
-    """Return the skipped runs that begin with `first`, and the id of the run after them, if any."""
+    """Return the skipped runs that start with `first`, and the ID of the next run, if any."""
     others = [run for run in first if run.state is not RunState.SKIPPED]
     if not others:
         others += await page("others", 1, before)
@@ -122,7 +123,7 @@ async def _series_from(page: Page, first: Sequence[Run], before: str) -> tuple[l
 
 
 def _until_series(rows: Sequence[Run]) -> int:
-    """Return how many rows come before the first long series; all of them if there is none."""
+    """Return the number of runs before the first long series, or the total if there is none."""
     streak = 0
     for index, run in enumerate(rows):
         streak = streak + 1 if run.state is RunState.SKIPPED else 0

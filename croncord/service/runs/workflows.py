@@ -33,10 +33,10 @@ from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
 ROWS_MAX: Final = 1000
-"""The view of a workflow run lists so many of its newest runs. Its outcome counts all."""
+"""Maximum runs listed in a workflow view, newest first. The outcome counts all runs."""
 _ALL_ROWS: Final = 1_000_000
 _ENOUGH: Final = 3
-"""From so many runs on it is known how long a job usually takes."""
+"""Minimum number of runs needed to estimate a job's typical duration."""
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
 WAITING, NOT_STARTED = "waiting", "not_started"
@@ -48,23 +48,23 @@ class FlowPart(View, frozen=True, kw_only=True):
     job: str
     job_id: str
     state: str
-    """That of its runs: the open one, else the worst. Before it has any `waiting`, or `not_started` when
-    it will have none."""
+    """The state of the active run, otherwise the worst state. Without runs: `waiting`, or
+    `not_started` if it will have none."""
     summary: str
     """For several runs, for example `failed on 1 of 4 nodes`; otherwise empty."""
     is_needed: bool
     """False if the step's condition was not met, so that it did not have to run."""
     after: list[str]
-    """The jobs of the flow that it runs after."""
+    """The upstream jobs in this workflow."""
     after_mode: str
     text: str
     """What it waits for, or why it did not start."""
     usual_ms: int | None
-    """How long it usually takes; null when too few runs are known."""
+    """Typical duration; null if too few runs are known."""
     runs: list[RunView]
     """The newest first."""
     go_on_from: list[str]
-    """Those of them at which the flow stopped, and from which it can go on."""
+    """IDs of the runs at which the workflow stopped and can be resumed."""
 
 
 class FlowView(View, frozen=True, kw_only=True):
@@ -82,9 +82,9 @@ class FlowView(View, frozen=True, kw_only=True):
     """For example `2 of 5 steps succeeded`."""
     nominal_time: Time
     parts: list[FlowPart]
-    """Each after those that it runs after."""
+    """In dependency order, upstream steps first."""
     is_more: bool
-    """Whether it has more runs than are told."""
+    """Whether the list of runs is truncated."""
 
 
 class FlowService:
@@ -160,7 +160,7 @@ class FlowService:
         return workflow_outcome(rows, _jobs(agreed, rows))
 
     def is_of_several(self, caller: Caller, run_id: str) -> bool:
-        """Whether a run belongs to a flow of more than itself, by this node's own copy."""
+        """Whether the run's workflow has other runs or steps. Reads the local state."""
         agreed = self._state_client.state
         run = self._runs.row(agreed, caller, run_id)
         follow = run.fire_dependents and agreed.jobs_after(run.job)
@@ -210,7 +210,7 @@ def workflow_runs(
 
 
 def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
-    """Return the jobs of a workflow run, with those that may follow and were part of it at its time."""
+    """Return the jobs of a workflow run, including downstream jobs that existed at the time."""
     begun = min(run.decided_at for run in rows)
     is_over = not any(run.is_open for run in rows)
     ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
@@ -270,13 +270,13 @@ def _part(step: StepOutcome, job: Job | None, runs: list[Json], names: Collectio
 
 
 def _has_stopped(run: Run) -> bool:
-    """Whether the flow stopped at a run, and not because of one before it."""
+    """Whether the workflow stopped at this run rather than at an upstream run."""
     is_good = run.is_open or run.state is RunState.SUCCEEDED
     return not is_good and run.reason is not Reason.DEPENDENCY_FAILED
 
 
 def _usual_ms(rows: Iterable[RunSummary]) -> int | None:
-    """Return the median of those that succeeded."""
+    """Return the median duration of the successful runs."""
     took = [row["duration_ms"] for row in rows if row["state"] == "succeeded"]
     known = [each for each in took if each is not None]
     return round(median(known)) if len(known) >= _ENOUGH else None

@@ -1,1 +1,1 @@
-"""The HTTP API, `/api/v1`: one module per noun, each ending in the table of its endpoints."""
+"""The HTTP API, `/api/v1`: one module per resource, each ending with its endpoint table."""

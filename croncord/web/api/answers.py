@@ -1,4 +1,4 @@
-"""The shapes of answers that are put together from others, for the published interface."""
+"""Response schemas for the OpenAPI document."""
 
 from typing import Any
 
@@ -33,7 +33,7 @@ class JobPage(View, frozen=True, kw_only=True):
     next_cursor: str | None
     total: int
     states: dict[str, int]
-    """Jobs by state, as if `state` had not been asked for."""
+    """Job counts by state, ignoring the `state` filter."""
 
 
 class FieldChange(View, frozen=True, kw_only=True):
@@ -46,7 +46,6 @@ class FieldChange(View, frozen=True, kw_only=True):
     before: Any
     after: Any
     lines: list[str] | None
-    """For the script, in place of the two: a unified diff."""
 
 
 class JobVersion(View, frozen=True, kw_only=True):
@@ -56,7 +55,7 @@ class JobVersion(View, frozen=True, kw_only=True):
     updated_at: Time
     updated_by: str
     changed: list[str]
-    """Names of the fields that differ from the version before."""
+    """Names of the fields that differ from the previous version."""
     diff: list[FieldChange]
     definition: JobSpec
 
@@ -102,9 +101,9 @@ class Report(View, frozen=True, kw_only=True):
     script: ScriptReport
     matching_nodes: list[str]
     placement: str
-    """`3 of 5 nodes match now`; empty while the target is wrong."""
+    """For example `3 of 5 nodes match now`. Empty if the target is invalid."""
     ticks: TickChanges | None
-    """Which ticks appear and vanish when it is saved; null while its timing is wrong."""
+    """Scheduled times that saving adds or removes. Null if the timing is invalid."""
 
 
 class Sentence(View, frozen=True, kw_only=True):
@@ -118,7 +117,6 @@ class Sentence(View, frozen=True, kw_only=True):
     node: str | None
     term: int | None
     rule: str | None
-    """The field of the job, or the rule of the cluster, that made it so."""
 
 
 class WhyAnswer(View, frozen=True, kw_only=True):
@@ -131,7 +129,7 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     job_id: str
     asked: Time
     tick: Time | None
-    """The nearest one that the ledger or the schedule knows."""
+    """The nearest scheduled time in the run history or the schedule."""
     kind: str
     """`row`, `future`, `undecided`, `clock_change`, `before_creation`, `before_edit`, `forgotten`
     or `none`."""
@@ -149,7 +147,7 @@ class RunPage(View, frozen=True, kw_only=True):
     items: list[RunView]
     next_cursor: str | None
     skipped: list[SeriesView]
-    """Long series of skipped ticks, when these were asked for."""
+    """Long series of skipped runs, if the `skipped` parameter is `series` or `unpaused`."""
 
 
 class NodeList(View, frozen=True, kw_only=True):
@@ -242,7 +240,7 @@ class Ready(View, frozen=True, kw_only=True):
     ready: bool
     reason: str
     cluster: Verdict
-    """How the cluster is as a whole, as this node sees it; `croncord doctor` says more."""
+    """Cluster health as this node sees it. `croncord doctor` gives details."""
 
 
 class Alive(View, frozen=True, kw_only=True):
@@ -261,7 +259,7 @@ class TokenAnswer(View, frozen=True, kw_only=True):
     id: str
     name: str
     prefix: str
-    """What the secret begins with."""
+    """The first characters of the secret."""
     role: str
     grants: list[Grant]
     scopes: list[Scope]
@@ -270,7 +268,6 @@ class TokenAnswer(View, frozen=True, kw_only=True):
     expires_at: Time | None
     rotated_at: Time | None
     last_used_on: str | None
-    """The last day (UTC) on which the token was used, as YYYY-MM-DD."""
     token: str | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -294,7 +291,6 @@ class UserAnswer(View, frozen=True, kw_only=True):
     grants: list[Grant]
     created_at: Time
     provider: str | None
-    """Address of the identity provider that vouches for them; null with a password."""
 
 
 class UserPage(View, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""`/api/v1/tokens`, `/api/v1/users`, `/api/v1/sessions`, `/api/v1/me`, `/api/v1/setup-link`."""
+"""Endpoints for API tokens, users, sessions and one-time sign-in links."""
 
 from datetime import timedelta
 from typing import Annotated
@@ -29,77 +29,67 @@ USERS = "/api/v1/users"
 
 
 class PageQuery(Value, frozen=True, kw_only=True):
-    """Which page."""
+    """Pagination parameters."""
 
     limit: int = 100
     cursor: str = ""
 
 
 class CreatorQuery(Value, frozen=True, kw_only=True):
-    """Whose credentials to list."""
+    """Selects credentials by their creator."""
 
     created_by: Annotated[str, msgspec.Meta(pattern="^((user|token):.|$)")] = ""
     """`user:NAME` or `token:NAME`; the caller if omitted."""
 
 
 async def me(call: Call[NoQuery]) -> web.Response:
-    """GET /me."""
     caller = call.caller
     fields = {"name": caller.name, "role": caller.role, "scopes": caller.scopes}
     return json_answer(fields | {"grants": write_fields(caller.grants)})
 
 
 async def list_tokens(call: Call[PageQuery]) -> web.Response:
-    """GET /tokens."""
     query = call.query
     people = call.services.people
     return json_answer(await people.tokens(call.caller, limit=query.limit, cursor=query.cursor))
 
 
 async def create_token(call: Call[NoQuery]) -> web.Response:
-    """POST /tokens."""
     token = await call.services.people.create_token(call.caller, await call.fields())
     return json_answer(token, status=201, headers={"Location": f"{TOKENS}/{token['id']}"})
 
 
 async def rotate_token(call: Call[NoQuery]) -> web.Response:
-    """POST /tokens/{id}/rotate."""
     return json_answer(await call.services.people.rotate_token(call.caller, call.part("id")))
 
 
 async def revoke_token(call: Call[NoQuery]) -> web.Response:
-    """DELETE /tokens/{id}."""
     await call.services.people.revoke_token(call.caller, call.part("id"))
     return no_content()
 
 
 async def list_created(call: Call[CreatorQuery]) -> web.Response:
-    """GET /credentials."""
     created = call.services.created_credentials
     return json_answer(await created.of(call.caller, call.query.created_by or call.caller.name))
 
 
 async def list_users(call: Call[PageQuery]) -> web.Response:
-    """GET /users."""
     query = call.query
     people = call.services.people
     return json_answer(await people.users(call.caller, limit=query.limit, cursor=query.cursor))
 
 
 async def create_user(call: Call[NoQuery]) -> web.Response:
-    """POST /users."""
     user = await call.services.people.create_user(call.caller, await call.fields())
     return json_answer(user, status=201)
 
 
 async def change_user(call: Call[NoQuery]) -> web.Response:
-    """PATCH /users/{name}."""
     name, fields = call.part("name"), await call.fields()
     return json_answer(await call.services.people.change_user(call.caller, name, fields))
 
 
 async def change_password(call: Call[NoQuery]) -> web.Response:
-    """PUT /users/{name}/password."""
     name, fields = call.part("name"), await call.fields()
     cookie = await call.services.access.change_password(call.caller, name, fields)
     response = no_content()
@@ -109,30 +99,25 @@ async def change_password(call: Call[NoQuery]) -> web.Response:
 
 
 async def end_sessions(call: Call[NoQuery]) -> web.Response:
-    """POST /users/{name}/sign-out."""
     await call.services.people.end_sessions(call.caller, call.part("name"))
     return no_content()
 
 
 async def end_all_sessions(call: Call[NoQuery]) -> web.Response:
-    """DELETE /sessions."""
     await call.services.people.end_all_sessions(call.caller)
     return no_content()
 
 
 async def remove_user(call: Call[NoQuery]) -> web.Response:
-    """DELETE /users/{name}."""
     await call.services.people.remove_user(call.caller, call.part("name"))
     return no_content()
 
 
 async def setup_link(call: Call[NoQuery]) -> web.Response:
-    """POST /setup-link."""
     return _link(call, "/setup", await call.services.access.make_link(call.caller, "setup"))
 
 
 async def signin_link(call: Call[NoQuery]) -> web.Response:
-    """POST /signin-link."""
     return _link(call, "/login", await call.services.access.make_link(call.caller, "signin"))
 
 

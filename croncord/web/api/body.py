@@ -1,4 +1,4 @@
-"""Reading the body of a request."""
+"""Reading of request bodies, with size limits and a timeout."""
 
 import asyncio
 from decimal import Decimal
@@ -20,7 +20,7 @@ _DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
-    """Return the body. Raises TooLarge, naming the limit, and Malformed when it never arrives."""
+    """Return the body. Raises TooLarge, or Malformed on a timeout."""
     data = await _receive(request, at_most=at_most, what=what)
     note_content(data)
     return data
@@ -44,9 +44,9 @@ async def _receive(request: web.Request, *, at_most: int, what: str) -> bytes:
 async def read_object(
     request: web.Request, *, optional: bool = False, at_most: int = JSON_BYTES_MAX
 ) -> dict[str, Any]:
-    """Return the JSON object in the body; an empty one when `optional` and there is no body.
+    """Return the JSON object in the body, or `{}` if the body is `optional` and empty.
 
-    Raises UnsupportedMedia for another type, Malformed for what is not a JSON object, TooLarge.
+    Raises UnsupportedMedia for another content type, Malformed, TooLarge.
     """
     if at_most > JSON_BYTES_MAX:
         request = request.clone(client_max_size=at_most)
@@ -65,9 +65,9 @@ async def read_object(
 
 
 def object_in(data: bytes | str) -> dict[str, Any]:
-    """Return the JSON object that this is. Raises Malformed.
+    """Parse a JSON object. Raises Malformed.
 
-    A decimal number among the values of `parameters` becomes text, so that `1.10` stays `1.10`.
+    Decimal numbers in `parameters` become strings, so that `1.10` stays `1.10`.
     """
     try:
         value = _DECODER.decode(data)

@@ -1,4 +1,4 @@
-"""`/api/v1/cluster`."""
+"""Cluster endpoints: `/api/v1/cluster`."""
 
 from aiohttp import web
 
@@ -15,50 +15,41 @@ CLUSTER = "/api/v1/cluster"
 
 
 async def show(call: Call[ReadQuery]) -> web.Response:
-    """GET /cluster."""
     return json_answer(await call.services.cluster.show(call.caller, stale=bool(call.query.stale)))
 
 
 async def pause(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/pause."""
     return json_answer(await call.services.cluster.pause(call.caller))
 
 
 async def resume(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/resume."""
     return json_answer(await call.services.cluster.resume(call.caller))
 
 
 async def hold_level(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/hold-level."""
     return json_answer(await call.services.level.hold(call.caller))
 
 
 async def release_level(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/release-level."""
     return json_answer(await call.services.level.release(call.caller))
 
 
 async def transfer_leader(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/transfer-leader."""
     return json_answer(await call.services.cluster.transfer_leader(call.caller))
 
 
 async def node_keys(call: Call[ReadQuery]) -> web.Response:
-    """GET /cluster/node-keys."""
     stale = bool(call.query.stale)
     return json_answer(await call.services.node_trust.keys(call.caller, stale=stale))
 
 
 async def require_node_keys(call: Call[NoQuery]) -> web.Response:
-    """PUT /cluster/node-keys."""
     body = await call.body(NodeKeyPolicy)
     policy = await call.services.node_trust.require_keys(call.caller, is_required=body.required)
     return json_answer(policy)
 
 
 async def backup(call: Call[NoQuery]) -> web.StreamResponse:
-    """POST /cluster/backup."""
     order = await call.body(BackupOrder, optional=True)
     pieces = await call.services.backup.begin(call.caller, order)
     await call.services.audit_events.record(
@@ -82,13 +73,11 @@ class LabelLimits(Value, frozen=True, kw_only=True):
 
 
 async def label_limits(call: Call[ReadQuery]) -> web.Response:
-    """GET /cluster/label-limits."""
     stale = bool(call.query.stale)
     return json_answer(await call.services.cluster.label_limits(call.caller, stale=stale))
 
 
 async def set_label_limits(call: Call[NoQuery]) -> web.Response:
-    """PUT /cluster/label-limits."""
     body = await call.body(LabelLimits)
     return json_answer(await call.services.cluster.set_label_limits(call.caller, body.limits))
 

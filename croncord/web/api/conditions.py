@@ -1,4 +1,4 @@
-"""What `If-Match` and `If-None-Match` ask for (RFC 9110, 13.1)."""
+"""Parsing of the `If-Match` and `If-None-Match` headers (RFC 9110, 13.1)."""
 
 import re
 from typing import Final, Literal
@@ -10,11 +10,11 @@ from croncord.errors import Malformed
 ANY: Final = "*"
 Header = Literal["If-Match", "If-None-Match"]
 _TAG: Final = re.compile(r'(?:W/)?"([^"]*)"')
-"""Weak tags count like others: a proxy that compresses makes `W/"3"` of our `"3"`."""
+"""Weak ETags count as strong ones, because a compressing proxy turns `"3"` into `W/"3"`."""
 
 
 def tags_in(request: web.Request, header: Header) -> frozenset[str] | None:
-    """Return the tags that the header lists, {ANY} for its star, None without it. Raises Malformed."""
+    """Return the header's ETags, {ANY} for `*`, or None if it is absent. Raises Malformed."""
     if header not in request.headers:
         return None
     text = ",".join(request.headers.getall(header)).strip()

@@ -1,6 +1,6 @@
-"""An endpoint: where it is, who may call it, what goes in and what comes out.
+"""Endpoint definitions: path, required role, and request and response types.
 
-The table of endpoints makes both the routes and the published interface, so the two agree.
+The routes and the OpenAPI document are generated from the same endpoint table, so they match.
 """
 
 import re
@@ -32,18 +32,18 @@ _PLUS_LOST = re.compile(r"T\d\d:\d\d[\d:.]* \d\d:\d\d$")
 
 
 class NoQuery(Value, frozen=True, kw_only=True):
-    """An endpoint that takes no query parameters."""
+    """The query of an endpoint that takes no parameters."""
 
 
 class ReadQuery(Value, frozen=True, kw_only=True):
-    """Every read may be answered from the asked node's own copy on purpose."""
+    """Base query for reads. `stale=allow` permits a response from the node's local state."""
 
     stale: Literal["", "allow"] = ""
 
 
 @dataclass(frozen=True)
 class Call(Generic[Q]):
-    """A request to an endpoint, with its query read."""
+    """A request to an endpoint, with its parsed query."""
 
     request: web.Request
     services: Services
@@ -51,11 +51,11 @@ class Call(Generic[Q]):
 
     @property
     def caller(self) -> Caller:
-        """Who asks. Raises Unauthenticated."""
+        """The authenticated caller. Raises Unauthenticated."""
         return auth.caller(self.request)
 
     def part(self, name: str) -> str:
-        """Return a part of the path."""
+        """Return a path parameter."""
         return self.request.match_info[name]
 
     async def fields(
@@ -76,32 +76,32 @@ Handler = Callable[[Call[Any]], Awaitable[web.StreamResponse]]
 
 @dataclass(frozen=True, kw_only=True)
 class Endpoint:
-    """One method of one path."""
+    """One HTTP method on one path."""
 
     method: Method
     path: str
     handler: Handler
     summary: str
     role: Role | None = "viewer"
-    """None for endpoints that anybody may call."""
+    """None for endpoints without authentication."""
     query: type[Value] = NoQuery
     body: Any = None
     """Type of the JSON body; `bytes` for raw ones."""
     form: Literal["run", "webhook"] | None = None
-    """Which forms it accepts instead of JSON: as `read_start` reads them, or as a webhook does."""
+    """The form accepted instead of JSON: the format of `read_start`, or that of a webhook."""
     answer: Any = None
-    """Type of the JSON answer; `bytes` for raw ones, None for none."""
+    """Type of the JSON response; `bytes` for a raw body, None for no body."""
     media: tuple[str, ...] = ()
-    """Media types besides JSON that the answer may come in."""
+    """Media types of the response besides JSON."""
     status: int = 200
     other_status: int | None = None
-    """Another one that a success may have, such as 201 where something was made."""
+    """Alternative success status, such as 201 if a resource was created."""
     is_lenient: bool = False
     """For clients that never read an error: unknown query parameters and a trailing slash are
     ignored, and a raw body is optional."""
 
     def route(self) -> web.RouteDef:
-        """Return the route for the application. GET answers HEAD too."""
+        """Return the aiohttp route. A GET route also serves HEAD."""
         path = self.path + ("{slash:/?}" if self.is_lenient else "")
         if self.method == "GET":
             return web.get(path, self._handle, allow_head=True)
@@ -124,7 +124,7 @@ class Endpoint:
 
 
 def _repeatable(request: web.Request) -> RepeatableRequest | None:
-    """Return what a request with an idempotency key is known by. Raises Malformed."""
+    """Return the identity of a request that has an idempotency key. Raises Malformed."""
     key = request.headers.get("Idempotency-Key", "")
     if not key or request.method in auth.SAFE_METHODS:
         return None
@@ -137,10 +137,10 @@ def _repeatable(request: web.Request) -> RepeatableRequest | None:
 
 
 def _parameters(query: Pairs, kind: type[Value]) -> dict[str, str | list[str]]:
-    """Return the parameters; a `+` in a time that was not escaped is put back. Raises Invalid.
+    """Return the query parameters, restoring an unescaped `+` in a timestamp. Raises Invalid.
 
-    A repeatable parameter may also be named `tag[]`. Nodes before 0.4 reject that name, whereas they
-    would silently use only the last `tag`.
+    A repeatable parameter may also be named `tag[]`. Nodes before 0.4 reject that name, whereas
+    they would silently use only the last `tag`.
     """
     lists: dict[str, list[str]] = {name: [] for name in _repeatable_names(kind)}
     others = []
@@ -159,7 +159,6 @@ def _repeatable_names(kind: type[Value]) -> list[str]:
 def json_answer(
     value: Any, *, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
-    """Return a JSON answer."""
     return web.Response(
         status=status,
         body=msgspec.json.encode(value),
@@ -169,5 +168,4 @@ def json_answer(
 
 
 def no_content() -> web.Response:
-    """Return the answer that has no body."""
     return web.Response(status=204)

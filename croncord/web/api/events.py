@@ -1,7 +1,7 @@
-"""`/api/v1/events`: what happens in the cluster, as server-sent events.
+"""`/api/v1/events`: cluster changes as server-sent events.
 
-Nothing is kept for those who were away: a stream begins with `hello`, which says "look for
-yourself"; and so does a stream that was cut off because its reader was slow.
+Missed events are not replayed. Every stream starts with `hello`, after which the client must reload
+its state. This also applies after a slow client was disconnected.
 """
 
 import asyncio
@@ -16,11 +16,10 @@ from croncord.web.api.endpoint import Call, Endpoint, NoQuery
 from croncord.web.stream import Event, send_events
 
 WAITING_MAX = 1000
-"""Events that may wait for a reader before it is cut off."""
+"""Number of queued events at which a slow client is disconnected."""
 
 
 async def events(call: Call[NoQuery]) -> web.StreamResponse:
-    """GET /events."""
     return await send_events(call.request, _events(call.services, call.caller))
 
 

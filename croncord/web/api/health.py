@@ -1,4 +1,4 @@
-"""`/healthz` and `/readyz`: for supervisors and load balancers, without authentication."""
+"""Unauthenticated health checks for supervisors and load balancers: `/healthz`, `/readyz`."""
 
 from aiohttp import web
 
@@ -7,12 +7,10 @@ from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
 
 
 async def healthz(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # every handler takes a call
-    """GET /healthz: the process answers."""
     return json_answer({"status": "ok"})
 
 
 async def readyz(call: Call[NoQuery]) -> web.Response:
-    """GET /readyz: 503 unless this node has a leader and has caught up."""
     reason = call.services.cluster.not_ready()
     ready = {
         "ready": not reason,

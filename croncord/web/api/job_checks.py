@@ -1,4 +1,4 @@
-"""`/api/v1/jobs:check` and `/api/v1/jobs/{job}/warnings`."""
+"""Endpoints that check job changes and list a job's warnings."""
 
 from aiohttp import web
 
@@ -17,13 +17,11 @@ class JobWarningList(View, frozen=True, kw_only=True):
 
 
 async def check(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs:check."""
     changes = await call.body(JobChanges, at_most=_CHANGES_BYTES_MAX)
     return json_answer(await call.services.jobs.checks.changes(call.caller, changes))
 
 
 async def warnings(call: Call[ReadQuery]) -> web.Response:
-    """GET /jobs/{job}/warnings."""
     stale = bool(call.query.stale)
     found = await call.services.jobs.checks.warnings(call.caller, call.part("job"), stale=stale)
     return json_answer(JobWarningList(warnings=found))

@@ -1,4 +1,4 @@
-"""`/api/v1/jobs/{job}/…`: questions about a job's ticks, and running past ones."""
+"""Endpoints for backfills and for explaining why a job did or did not run."""
 
 from datetime import datetime
 
@@ -12,10 +12,10 @@ from croncord.web.api.jobs import JOB
 
 
 class WhyQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which tick."""
+    """Selects the scheduled time to explain."""
 
     at: str = ""
-    """An instant; without an offset a time on the clock of the job's zone. Empty for now."""
+    """A timestamp, in the job's time zone unless it has an offset. Empty means now."""
 
 
 class BackfillBody(Value, frozen=True, kw_only=True):
@@ -26,22 +26,19 @@ class BackfillBody(Value, frozen=True, kw_only=True):
 
     since: datetime
     until: datetime
-    """Exclusive."""
     max_parallel: int = 1
     fire_dependents: bool = False
-    """Whether jobs that run after this one do so for these runs too."""
     idempotency_key: str = ""
 
 
 class CancelQuery(Value, frozen=True, kw_only=True):
-    """How to cancel."""
+    """Options for cancelling a backfill."""
 
     kill: bool = False
-    """Also end what runs."""
+    """Also kill the running runs."""
 
 
 async def backfill(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs/{job}/backfill."""
     body = await call.body(BackfillBody)
     key = body.idempotency_key or call.request.headers.get("Idempotency-Key", "")
     made = await call.services.backfills.start(
@@ -57,14 +54,12 @@ async def backfill(call: Call[NoQuery]) -> web.Response:
 
 
 async def list_backfills(call: Call[ReadQuery]) -> web.Response:
-    """GET /jobs/{job}/backfill."""
     stale = bool(call.query.stale)
     found = await call.services.backfills.list(call.caller, call.part("job"), stale=stale)
     return json_answer({"items": found})
 
 
 async def cancel_backfill(call: Call[CancelQuery]) -> web.Response:
-    """DELETE /jobs/{job}/backfill/{backfill}."""
     left = await call.services.backfills.cancel(
         call.caller, call.part("job"), call.part("backfill"), kill=call.query.kill
     )
@@ -72,7 +67,6 @@ async def cancel_backfill(call: Call[CancelQuery]) -> web.Response:
 
 
 async def why(call: Call[WhyQuery]) -> web.Response:
-    """GET /jobs/{job}/why."""
     query = call.query
     stale = bool(query.stale)
     return json_answer(

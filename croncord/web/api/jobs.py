@@ -1,4 +1,4 @@
-"""`/api/v1/jobs`."""
+"""Job endpoints: `/api/v1/jobs`."""
 
 import re
 from typing import Annotated, Any, Final
@@ -24,7 +24,7 @@ _VERSION: Final = re.compile(r"[1-9]\d{0,17}", re.ASCII)
 
 
 class JobsQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which jobs, in which order."""
+    """Filters, sort order and pagination for the job list."""
 
     q: str = ""
     """Words that must all occur in name, description, owner, tags, schedule, time zone or script."""
@@ -38,16 +38,16 @@ class JobsQuery(ReadQuery, frozen=True, kw_only=True):
     scripts: bool = False
     """Include each job's `script`. A page then ends early if its scripts exceed 2 MiB."""
     sort: str = "name"
-    """`name`, `next_run`, `last_run` or `updated_at`; with `-` in front the other way round."""
+    """`name`, `next_run`, `last_run` or `updated_at`. A leading `-` reverses the order."""
     limit: int = 100
     cursor: str = ""
 
 
 class DeleteQuery(Value, frozen=True, kw_only=True):
-    """How to delete."""
+    """Options for deleting a job."""
 
     kill: bool = False
-    """Also end what runs."""
+    """Also kill the running runs."""
 
 
 class RunBody(Value, frozen=True, kw_only=True):
@@ -60,17 +60,15 @@ class RunBody(Value, frozen=True, kw_only=True):
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Variables for this run only."""
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
-    """Answers to what the job asks for, by name; the others have their defaults."""
+    """Parameter values by name. Omitted parameters use their defaults."""
     node: str = ""
     idempotency_key: str = ""
     fire_dependents: bool = True
-    """Whether jobs that run after this one do so when this run ends."""
     at: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    """Not now, but then: `2027-01-31T22:00`, on the clock of the job's zone if it names no offset."""
+    """For example `2027-01-31T22:00`."""
 
 
 async def list_jobs(call: Call[JobsQuery]) -> web.Response:
-    """GET /jobs."""
     query = call.query
     page = await call.services.jobs.list(
         call.caller,
@@ -89,24 +87,20 @@ async def list_jobs(call: Call[JobsQuery]) -> web.Response:
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs."""
     job = await call.services.jobs.create(call.caller, await call.fields())
     return _job(job, status=201)
 
 
 async def validate(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs:validate."""
     return json_answer(await call.services.jobs.validate(call.caller, await call.fields()))
 
 
 async def try_job(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs:try."""
     run = await call.services.trials.start(call.caller, await call.fields())
     return json_answer(run, status=202, headers={"Location": f"/api/v1/runs/{run['id']}"})
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
-    """GET /jobs/{job}: 304 for who has this version."""
     stale = bool(call.query.stale)
     job = await call.services.jobs.get(call.caller, call.part("job"), stale=stale)
     known = tags_in(call.request, "If-None-Match")
@@ -116,7 +110,6 @@ async def get(call: Call[ReadQuery]) -> web.Response:
 
 
 async def replace(call: Call[NoQuery]) -> web.Response:
-    """PUT /jobs/{job}: 201 when it was created."""
     ref, fields, version = call.part("job"), await call.fields(), await _version_to_change(call)
     try:
         job = await call.services.jobs.replace(call.caller, ref, fields, if_match=version)
@@ -129,39 +122,33 @@ async def replace(call: Call[NoQuery]) -> web.Response:
 
 
 async def patch(call: Call[NoQuery]) -> web.Response:
-    """PATCH /jobs/{job}: a JSON merge patch."""
     ref, fields, version = call.part("job"), await call.fields(), await _version_to_change(call)
     return _job(await call.services.jobs.patch(call.caller, ref, fields, if_match=version))
 
 
 async def set_script(call: Call[NoQuery]) -> web.Response:
-    """PUT /jobs/{job}/script: the raw bytes of a file."""
     data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
     ref, version = call.part("job"), await _version_to_change(call)
     return _job(await call.services.jobs.set_script(call.caller, ref, data, if_match=version))
 
 
 async def delete(call: Call[DeleteQuery]) -> web.Response:
-    """DELETE /jobs/{job}."""
     ref, version = call.part("job"), await _version_to_change(call)
     await call.services.jobs.delete(call.caller, ref, kill=call.query.kill, if_match=version)
     return no_content()
 
 
 async def pause(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs/{job}/pause."""
     await _require_conditions(call)
     return _job(await call.services.jobs.pause(call.caller, call.part("job")))
 
 
 async def resume(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs/{job}/resume."""
     await _require_conditions(call)
     return _job(await call.services.jobs.resume(call.caller, call.part("job")))
 
 
 async def run(call: Call[WaitQuery]) -> web.Response:
-    """POST /jobs/{job}/run: with `wait`, the run that decides the outcome on all nodes."""
     wanted, files = await read_start(call, RunBody)
     key = wanted.idempotency_key or call.request.headers.get("Idempotency-Key", "")
     started = await call.services.jobs.run(
@@ -186,12 +173,10 @@ async def run(call: Call[WaitQuery]) -> web.Response:
 
 
 async def versions(call: Call[NoQuery]) -> web.Response:
-    """GET /jobs/{job}/versions."""
     return json_answer({"items": await call.services.jobs.versions(call.caller, call.part("job"))})
 
 
 async def restore(call: Call[NoQuery]) -> web.Response:
-    """POST /jobs/{job}/versions/{version}/restore."""
     text = call.part("version")
     if not (text.isascii() and text.isdecimal()) or len(text) > 9:
         raise NotFound(
@@ -202,9 +187,10 @@ async def restore(call: Call[NoQuery]) -> web.Response:
 
 
 async def _version_to_change(call: Call[Any]) -> int | None:
-    """Return the version that the request's conditions leave: None for any, 0 for no job yet.
+    """Return the version that the preconditions require: None for any, 0 for a new job.
 
-    The cluster compares it when it makes the change. Raises VersionChanged when they cannot hold.
+    The cluster compares it when it applies the change. Raises VersionChanged if the preconditions
+    cannot hold.
     """
     wanted, unwanted = (tags_in(call.request, name) for name in ("If-Match", "If-None-Match"))
     if unwanted and ANY in unwanted:
@@ -230,7 +216,7 @@ async def _version_to_change(call: Call[Any]) -> int | None:
 
 
 async def _require_conditions(call: Call[Any]) -> None:
-    """Raise VersionChanged when the request's conditions do not hold: for changes without a version."""
+    """Raise VersionChanged if the preconditions fail. For changes that create no version."""
     version = await _version_to_change(call)
     if version is not None and version != await _present_version(call):
         raise VersionChanged(
@@ -240,7 +226,7 @@ async def _require_conditions(call: Call[Any]) -> None:
 
 
 async def _present_version(call: Call[Any]) -> int:
-    """Return the job's version, 0 when there is none."""
+    """Return the job's current version, or 0 if the job does not exist."""
     try:
         job = await call.services.jobs.get(call.caller, call.part("job"))
     except NotFound:
@@ -256,7 +242,7 @@ def _job(job: Json, *, status: int = 200) -> web.Response:
 
 
 def _tag(job: Json) -> str:
-    """Return the ETag, which tells the definition; state and runs change without it."""
+    """Return the ETag. It identifies the definition only, not the job's status or runs."""
     return f'"{job["version"]}"'
 
 

@@ -1,4 +1,4 @@
-"""`/api/v1/cluster/join-tokens`, and the endpoint that creates a join token."""
+"""Join token endpoints: `/api/v1/cluster/join-token` and `/api/v1/cluster/join-tokens`."""
 
 from aiohttp import web
 
@@ -15,18 +15,15 @@ class JoinTokenList(View, frozen=True, kw_only=True):
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
-    """POST /cluster/join-token."""
     wanted = await call.fields(optional=True)
     return json_answer(await call.services.join_tokens.create(call.caller, wanted), status=201)
 
 
 async def list_tokens(call: Call[NoQuery]) -> web.Response:
-    """GET /cluster/join-tokens."""
     return json_answer({"items": await call.services.join_tokens.unexpired(call.caller)})
 
 
 async def revoke(call: Call[NoQuery]) -> web.Response:
-    """DELETE /cluster/join-tokens/{id}."""
     await call.services.join_tokens.revoke(call.caller, call.part("id"))
     return no_content()
 

@@ -1,4 +1,4 @@
-"""`/api/v1/runs/{run}/log`: raw bytes, or server-sent events."""
+"""`/api/v1/runs/{run}/log`: a run's logs as raw bytes or server-sent events."""
 
 import base64
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -20,21 +20,20 @@ _DIGITS_MAX = 16
 
 
 class LogQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which output, and which part of it."""
+    """Selects the attempt, the stream and the range of the logs."""
 
     stream: Literal["", "stdout", "stderr"] = ""
     offset: Count = 0
-    """Bytes of the answer to leave out; in a stream of events the id of the last one seen."""
+    """Number of bytes to skip. For an event stream, the ID of the last event received."""
     limit: Count | None = None
     tail: Count | None = None
-    """Only so many last lines."""
+    """Return only this many lines from the end."""
     attempt: Count | None = None
     follow: bool = False
-    """Stay until the run has ended."""
+    """Keep streaming until the run ends."""
 
 
 async def log(call: Call[LogQuery]) -> web.StreamResponse:
-    """GET and HEAD /runs/{run}/log."""
     query = call.query
     if query.tail is not None and query.offset:
         raise Invalid([FieldError("tail", "cannot be combined with offset")])
@@ -89,7 +88,7 @@ async def _tail(output: Output, lines: int, *, follow: bool) -> AsyncGenerator[L
 async def _cut(
     chunks: AsyncGenerator[LogChunk, None], offset: int, limit: int | None
 ) -> AsyncGenerator[bytes, None]:
-    """Leave out `offset` bytes, then give at most `limit`."""
+    """Skip `offset` bytes, then yield at most `limit` bytes."""
     async with aclosing(chunks):
         async for chunk in chunks:
             data = chunk.data[offset:]
@@ -104,7 +103,7 @@ async def _cut(
 
 
 async def when_begun(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Wait for the first piece: what goes wrong before it still gets a proper answer."""
+    """Fetch the first chunk now, so that an early error still gets an HTTP error response."""
     first = await anext(pieces, b"")
 
     async def all_of_them() -> AsyncIterator[bytes]:
@@ -143,7 +142,7 @@ async def _output_events(output: Output, offset: int, *, follow: bool) -> AsyncI
 
 
 def _chunk(chunk: LogChunk) -> Json:
-    """Return a chunk as an event: text, or Base64 where it is not UTF-8 by itself."""
+    """Convert a chunk to event data: text, or Base64 if the chunk is not valid UTF-8."""
     event: Json = {"stream": chunk.stream, "ms": chunk.milliseconds}
     try:
         return event | {"text": chunk.data.decode()}

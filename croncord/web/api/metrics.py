@@ -1,4 +1,4 @@
-"""`/metrics`: figures in Prometheus' text format, as this node sees them."""
+"""`/metrics`: this node's metrics in the Prometheus text format."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -24,19 +24,18 @@ _DOORS: Final = (
 
 
 class RequestTally:
-    """Counts requests since the process began."""
+    """Counts HTTP requests since the process started."""
 
     def __init__(self) -> None:
         self._requests: Counter[tuple[str, str, int]] = Counter()
 
     def count(self, method: str, path: str, status: int) -> None:
-        """Count a request; odd methods count as one, and so do all pages."""
+        """Count a request. Unknown methods share one label, and so do all pages."""
         known = method if method in _METHODS else "other"
         door = next((name for prefix, name in _DOORS if path.startswith(prefix)), "page")
         self._requests[door, known, status] += 1
 
     def families(self) -> Iterator[Family]:
-        """Yield what was counted."""
         yield counter(
             "croncord_http_requests_total",
             "HTTP requests handled by this node, by route, method and status",
@@ -49,11 +48,10 @@ class RequestTally:
 
 REQUESTS: web.AppKey[RequestTally] = web.AppKey("requests", RequestTally)
 MEASURES: web.AppKey[Sequence[Measure]] = web.AppKey("measures", Sequence)
-"""What the parts of the node measure that no service knows: set by the daemon."""
+"""Metric collectors for node components outside the service layer. Set by the daemon."""
 
 
 async def metrics(call: Call[NoQuery]) -> web.Response:
-    """GET /metrics."""
     families = [
         *await call.services.figures.families(call.caller),
         *call.request.app[REQUESTS].families(),

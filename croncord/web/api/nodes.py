@@ -1,4 +1,4 @@
-"""`/api/v1/nodes`."""
+"""Node endpoints: `/api/v1/nodes`."""
 
 from typing import Literal
 
@@ -26,19 +26,18 @@ NODE = NODES + "/{name}"
 
 
 class NodesQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which machines; without any of these, all."""
+    """Filters for the node list."""
 
     state: tuple[Literal["", NodeState], ...] = ()
     role: tuple[Literal["", CurrentRole], ...] = ()
     label: str = ""
-    """`rack=a`, or several with commas between them; `rack=` finds those without that label."""
+    """Comma-separated labels such as `rack=a`. `rack=` selects nodes without that label."""
     version: str = ""
     q: str = ""
-    """Words; each is part of the name, of a label or of the version."""
+    """Words that must each occur in the name, a label or the version."""
 
 
 async def list_nodes(call: Call[NodesQuery]) -> web.Response:
-    """GET /nodes."""
     query = call.query
     wanted = NodeFilter(query.state, query.role, query.label, query.version, query.q)
     return json_answer(
@@ -47,44 +46,37 @@ async def list_nodes(call: Call[NodesQuery]) -> web.Response:
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
-    """GET /nodes/{name}."""
     stale = bool(call.query.stale)
     return json_answer(await call.services.cluster.node(call.part("name"), stale=stale))
 
 
 async def drain(call: Call[NoQuery]) -> web.Response:
-    """POST /nodes/{name}/drain."""
     return json_answer(await call.services.cluster.drain(call.caller, call.part("name")))
 
 
 async def undrain(call: Call[NoQuery]) -> web.Response:
-    """POST /nodes/{name}/undrain."""
     return json_answer(await call.services.cluster.undrain(call.caller, call.part("name")))
 
 
 async def set_log_level(call: Call[NoQuery]) -> web.Response:
-    """PUT /nodes/{name}/log-level."""
     wanted = await call.body(WantedLogLevel)
     node = await call.services.cluster.set_log_level(call.caller, call.part("name"), wanted)
     return json_answer(node)
 
 
 async def accept_labels(call: Call[NoQuery]) -> web.Response:
-    """POST /nodes/{name}/accept."""
     body = await call.body(AcceptedLabels)
     node = await call.services.node_trust.accept_labels(call.caller, call.part("name"), body.labels)
     return json_answer(node)
 
 
 async def reserve(call: Call[NoQuery]) -> web.Response:
-    """PUT /nodes/{name}/reservation."""
     body = await call.body(Reservation)
     node = await call.services.node_trust.reserve(call.caller, call.part("name"), body.only_for)
     return json_answer(node)
 
 
 async def secrets(call: Call[NoQuery]) -> web.Response:
-    """GET /nodes/{name}/secrets."""
     return json_answer(await call.services.node_secrets.of(call.caller, call.part("name")))
 
 
@@ -96,7 +88,6 @@ class Frozen(View, frozen=True, kw_only=True):
 
 
 async def freeze(call: Call[NoQuery]) -> web.Response:
-    """POST /nodes/{name}/freeze."""
     fields = await call.fields(optional=True)
     return json_answer(
         await call.services.drills.freeze(call.caller, call.part("name"), fields), status=202
@@ -104,16 +95,15 @@ async def freeze(call: Call[NoQuery]) -> web.Response:
 
 
 class RemoveQuery(Value, frozen=True, kw_only=True):
-    """How a machine is removed."""
+    """Options for removing a node."""
 
     force: bool = False
-    """Also when it has runs in hand: they are lost, or launched elsewhere as their jobs say."""
+    """Remove it despite active runs, which are lost or restarted according to their jobs."""
     revoke_token: bool = False
-    """Also revoke the join token that admitted it."""
+    """Also revoke the join token that admitted the node."""
 
 
 async def remove(call: Call[RemoveQuery]) -> web.Response:
-    """DELETE /nodes/{name}."""
     await call.services.membership.remove(
         call.caller, call.part("name"), force=call.query.force, revoke_token=call.query.revoke_token
     )

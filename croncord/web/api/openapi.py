@@ -1,4 +1,4 @@
-"""`/api/v1/openapi.json`: this interface, made from the endpoints' table and our own types."""
+"""`/api/v1/openapi.json`: the OpenAPI document, generated from the endpoint table."""
 
 import asyncio
 import re
@@ -22,7 +22,7 @@ from croncord.web.forms import MULTIPART
 
 _REF = "#/components/schemas/{name}"
 CHANGE = "JobChange"
-"""The shape of a merge patch of a job: nothing in it is required or has a default."""
+"""Name of the schema for a job merge patch, which has no required fields or defaults."""
 _IDEMPOTENCY_KEY = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -35,7 +35,7 @@ _IDEMPOTENCY_KEY = {
 
 
 def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
-    """Return the endpoint that publishes the others and itself."""
+    """Return the endpoint that serves the OpenAPI document for `others` and itself."""
 
     async def openapi(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # as all handlers
         return json_answer(await asyncio.to_thread(published))
@@ -55,7 +55,6 @@ def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
 
 
 def describe(endpoints: Sequence[Endpoint]) -> Json:
-    """Return the OpenAPI document."""
     types = _types(endpoints)
     _, components = msgspec.json.schema_components(types, ref_template=_REF)
     components = dict(components)
@@ -93,7 +92,7 @@ def describe(endpoints: Sequence[Endpoint]) -> Json:
 
 
 def _patch_of(schema: Json, components: Json) -> Json:
-    """Return the schema of what a merge patch may say of the field: only what it names changes."""
+    """Return a field's schema for a merge patch: optional, nullable and without defaults."""
     found = components[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
     if "properties" in found:
         fields = {name: _patch_of(field, components) for name, field in found["properties"].items()}
@@ -211,7 +210,7 @@ def _answer(endpoint: Endpoint, status: int) -> Json:
 
 
 def _raw(*media: str) -> Json:
-    """Describe what is no JSON: generated clients leave out what has no schema."""
+    """Describe non-JSON bodies. Client generators skip a media type that has no schema."""
     text, data = {"type": "string"}, {"type": "string", "format": "binary"}
     return {each: {"schema": text if each.startswith("text/") else data} for each in media}
 

@@ -1,4 +1,4 @@
-"""`/api/v1/runs`."""
+"""Run endpoints: `/api/v1/runs`."""
 
 from datetime import datetime
 from typing import Annotated, Literal
@@ -18,30 +18,28 @@ RUN = RUNS + "/{run}"
 
 
 class RunQuery(ReadQuery, frozen=True, kw_only=True):
-    """How to look at a run."""
+    """Options for reading a run."""
 
     wait: WaitSeconds = 0
-    """Answer when the run has ended, after so many seconds at most."""
+    """Respond when the run has finished, after this many seconds at most."""
 
 
 class RunsQuery(ReadQuery, frozen=True, kw_only=True):
-    """Which rows of the ledger."""
+    """Filters and pagination for the run history."""
 
     job: str = ""
-    """Name or id."""
+    """Name or ID."""
     state: tuple[str, ...] = ()
     reason: tuple[str, ...] = ()
     node: tuple[str, ...] = ()
     trigger: tuple[str, ...] = ()
     since: datetime | None = None
-    """Nominal time, inclusive."""
+    """Scheduled time, inclusive."""
     until: datetime | None = None
-    """Nominal time, exclusive."""
+    """Scheduled time, exclusive."""
     skipped: Literal["all", "none", "series", "unpaused"] = "all"
-    """Skipped ticks: all are items, none is, or `skipped` of the answer tells long series of them.
-
-    `unpaused` is like `series`, without the ticks of paused jobs.
-    """
+    """Handling of skipped runs: `all` lists them, `none` omits them, and `series` summarizes long
+    series in the response's `skipped`. `unpaused` is `series` without the runs of paused jobs."""
     limit: int = 100
     cursor: str = ""
 
@@ -53,7 +51,6 @@ class KillBody(Value, frozen=True, kw_only=True):
     """
 
     grace_seconds: Annotated[int, msgspec.Meta(ge=0, le=3600)] | None = None
-    """Between TERM and KILL; the job's own if left out."""
 
 
 class ResolveBody(Value, frozen=True, kw_only=True):
@@ -70,7 +67,6 @@ class RefuseBody(Value, frozen=True, kw_only=True):
 
 
 async def list_runs(call: Call[RunsQuery]) -> web.Response:
-    """GET /runs."""
     query = call.query
     page = await call.services.runs.list(
         call.caller,
@@ -90,7 +86,6 @@ async def list_runs(call: Call[RunsQuery]) -> web.Response:
 
 
 async def get(call: Call[RunQuery]) -> web.Response:
-    """GET /runs/{run}."""
     runs, run_id, stale = call.services.runs, call.part("run"), bool(call.query.stale)
     run = await runs.get(call.caller, run_id, stale=stale)
     if call.query.wait:
@@ -100,7 +95,6 @@ async def get(call: Call[RunQuery]) -> web.Response:
 
 
 async def kill(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/kill."""
     wanted = await call.body(KillBody, optional=True)
     run = await call.services.runs.kill(
         call.caller, call.part("run"), grace_seconds=wanted.grace_seconds
@@ -109,25 +103,21 @@ async def kill(call: Call[NoQuery]) -> web.Response:
 
 
 async def approve(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/approve."""
     return json_answer(await call.services.approvals.approve(call.caller, call.part("run")))
 
 
 async def refuse(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/refuse."""
     told = await call.body(RefuseBody, optional=True)
     run = await call.services.approvals.refuse(call.caller, call.part("run"), told.note)
     return json_answer(run)
 
 
 async def rerun(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/rerun."""
     run = await call.services.reruns.rerun(call.caller, call.part("run"))
     return json_answer(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
 
 
 async def resolve(call: Call[NoQuery]) -> web.Response:
-    """POST /runs/{run}/resolve."""
     wanted = await call.body(ResolveBody)
     run = await call.services.runs.resolve(
         call.caller, call.part("run"), state=wanted.state, note=wanted.note

@@ -1,4 +1,4 @@
-"""`/api/v1/schedule`."""
+"""Schedule preview endpoint: `/api/v1/schedule/preview`."""
 
 import asyncio
 from datetime import datetime
@@ -11,7 +11,7 @@ from croncord.web.api.endpoint import Call, Endpoint, json_answer
 
 
 class PreviewQuery(Value, frozen=True, kw_only=True):
-    """Which schedule, and from when on."""
+    """The schedule to preview and the time to start from."""
 
     expr: str
     tz: str = "UTC"
@@ -21,9 +21,8 @@ class PreviewQuery(Value, frozen=True, kw_only=True):
 
 
 async def preview(call: Call[PreviewQuery]) -> web.Response:
-    """GET /schedule/preview."""
     query = call.query
-    # The first look at a time zone's distant years takes long.
+    # The first lookup of a time zone's distant years is slow.
     told = await asyncio.to_thread(
         call.services.jobs.preview,
         query.expr,

@@ -1,4 +1,4 @@
-"""How a run is to start, as JSON, or as a form that brings its files too."""
+"""Parsing of requests that start a run: JSON, or a multipart form with input files."""
 
 from typing import Any, TypeVar
 
@@ -17,9 +17,10 @@ _NO_VALUES = frozenset({JSON_FIELD, auth.CSRF_FIELD})
 
 
 async def read_start(call: Call[Any], kind: type[B]) -> tuple[B, Files]:
-    """Return the body as a `kind`, which has `parameters`, and the files that came with it.
+    """Return the body as a `kind`, which must have `parameters`, and the input files.
 
-    The fields of a form are parameters, and one has the JSON. Raises Malformed, Invalid, TooLarge.
+    In a form, one field holds the JSON body and the others are parameters. Raises Malformed,
+    Invalid, TooLarge.
     """
     if call.request.content_type != MULTIPART:
         return await call.body(kind, optional=True), {}

@@ -1,4 +1,4 @@
-"""All endpoints of the API, in the order in which they are published."""
+"""All API endpoints, in the order of the OpenAPI document."""
 
 from croncord.features.artifacts import api as files
 from croncord.features.audit import api as audit

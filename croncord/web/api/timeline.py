@@ -1,4 +1,4 @@
-"""`/api/v1/timeline/…`: what was launched lately and what is planned, by time."""
+"""`/api/v1/timeline/…`: recent and upcoming runs over time."""
 
 from aiohttp import web
 
@@ -8,17 +8,14 @@ from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
 
 
 async def past(call: Call[NoQuery]) -> web.Response:
-    """GET /timeline/past."""
     return json_answer(await call.services.timeline.past(call.caller))
 
 
 async def ahead(call: Call[NoQuery]) -> web.Response:
-    """GET /timeline/ahead."""
     return json_answer(await call.services.timeline.ahead(call.caller))
 
 
 async def coming(call: Call[NoQuery]) -> web.Response:
-    """GET /timeline/coming."""
     return json_answer(await call.services.timeline.coming(call.caller))
 
 

@@ -1,4 +1,4 @@
-"""`?wait=60`: answering once a run has ended, or when that time is up."""
+"""Long polling with `?wait=60`: respond when a run finishes or the timeout expires."""
 
 from typing import Annotated, Any, Final
 
@@ -18,19 +18,19 @@ WaitSeconds = Annotated[int, msgspec.Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
 
 class WaitQuery(Value, frozen=True, kw_only=True):
-    """How long to wait for the end."""
+    """Query with a timeout for long polling."""
 
     wait: WaitSeconds = 0
-    """Answer when the run has ended, after so many seconds at most."""
+    """Respond when the run has finished, after this many seconds at most."""
 
 
 async def wait_for_end(
     call: Call[Any], run_id: str, seconds: int, *, workflow: bool = False
 ) -> None:
-    """Return when the run's job has finished on all nodes, or its whole `workflow`, or the time is up.
+    """Wait at most `seconds` for the job to finish on all nodes, or for its whole `workflow`.
 
-    It reads this node's own copy, so it continues while leaders change. A node that stops responds at
-    once, with what is known by then.
+    Reads the local state, so leader changes do not interrupt the wait. Returns early if the client
+    disconnects or the node shuts down.
     """
     services, clock = call.services, call.services.clock
     give_up_at = clock.monotonic() + seconds
@@ -55,7 +55,7 @@ def _active_run(services: Services, run_id: str, *, workflow: bool) -> str | Non
 
 
 def end_waits_on_shutdown(app: web.Application) -> None:
-    """Have those who wait be answered before the application shuts down."""
+    """Make long-polling requests respond before the application shuts down."""
     closing: list[bool] = []
     app[_CLOSING] = closing
 

@@ -1,4 +1,4 @@
-"""The pages: one module per page, put together here for the application."""
+"""The pages of the web UI, one module per page."""
 
 from aiohttp import web
 
@@ -42,7 +42,7 @@ __all__ = ["page_routes", "render_error", "setup_pages", "setup_templates"]
 
 
 def page_routes(frame: Frame) -> list[web.RouteDef]:
-    """Return the routes of all pages; fixed paths come before those with a name in them."""
+    """Return the routes of all pages. Fixed paths must precede paths with variables."""
     pages = (
         Chrome,
         ChangeStream,
@@ -78,7 +78,7 @@ def page_routes(frame: Frame) -> list[web.RouteDef]:
 
 
 def setup_pages(app: web.Application, services: Services, logs: RunLogs) -> None:
-    """Give the application its pages, templates and assets."""
+    """Register the pages, templates and static assets with the application."""
     frame = Frame(services, logs)
     app[FRAME] = frame
     setup_templates(app)

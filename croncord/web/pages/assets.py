@@ -1,7 +1,7 @@
-"""The style sheet, scripts and icons: served from memory under an address that names their content.
+"""Static assets, served from memory under content-hashed URLs.
 
-All files share one hash, so that a script's `import "./times.js"` stays within it, and a browser
-may keep them for a year.
+All files share one hash, so relative imports such as `import "./times.js"` stay within one version.
+Browsers may cache the files for a year.
 """
 
 import hashlib
@@ -26,13 +26,13 @@ class Assets:
         self.hash = digest.hexdigest()[:12]
 
     def url(self, name: str) -> str:
-        """Return the address of a file; KeyError when there is none of that name."""
+        """Return the URL of a file. Raises KeyError for an unknown name."""
         if name not in self._files:
             raise KeyError(name)
         return f"/static/{self.hash}/{name}"
 
     async def serve(self, request: web.Request) -> web.Response:
-        """Answer `GET /static/{hash}/{name}`; an address of another version is not kept."""
+        """Serve a file. A URL with an outdated hash is served with `no-cache`."""
         name = request.match_info["name"]
         if name not in self._files:
             raise web.HTTPNotFound

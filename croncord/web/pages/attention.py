@@ -23,7 +23,7 @@ class Workflow(NamedTuple):
     name: str
     """The name of its first job."""
     blocked: str
-    """The names of the steps that have yet to run; empty for none."""
+    """The names of the steps that have yet to run, or empty."""
 
 
 class Attention(NamedTuple):
@@ -41,7 +41,7 @@ class Attention(NamedTuple):
 async def attention(
     services: Services, caller: Caller, failures: Mapping[str, Mapping[str, Any]]
 ) -> list[Attention]:
-    """Return the newest jobs that need attention; `failures` is by job id."""
+    """Return the newest jobs that need attention. `failures` is keyed by job ID."""
     found = []
     outcomes: dict[str, WorkflowOutcome] = {}
     async for job in paced(services.cluster.troubles.of(caller)[:_SHOWN]):

@@ -1,4 +1,4 @@
-"""How the machines agree: who votes, who may join, which level holds, whether anything starts."""
+"""The cluster page: quorum, join tokens, feature level and cluster pause."""
 
 from datetime import timedelta
 from typing import Any
@@ -19,7 +19,7 @@ CLOCK_WARNING_MS = 500
 
 
 async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
-    """Return what both pages say of the cluster and its machines."""
+    """Return the template context shared by the cluster page and the nodes page."""
     cluster = await frame.services.cluster.show(caller)
     nodes = cluster["nodes"]
     voters = voters_in(cluster)
@@ -37,13 +37,12 @@ async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
 
 
 class ClusterPage:
-    """`/cluster`, and what is done to all machines."""
+    """Handlers for `/cluster` and the cluster-wide actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/cluster", self.cluster),
             web.get("/cluster/join-token", self.cluster),
@@ -55,11 +54,10 @@ class ClusterPage:
         ]
 
     async def cluster(self, request: web.Request) -> web.Response:
-        """Show how the machines agree."""
         return await self._show(request, None)
 
     async def join_token(self, request: web.Request) -> web.Response:
-        """Make a join token and show, this once, what to run on the new machine."""
+        """Create a join token and show the join command, once only."""
         made = await self._frame.services.join_tokens.create(auth.caller(request), {})
         return await self._show(request, made)
 
@@ -74,12 +72,10 @@ class ClusterPage:
         return await self._frame.page(request, "cluster.html", context)
 
     async def pause(self, request: web.Request) -> web.Response:
-        """Stop all launching."""
         await self._frame.services.cluster.pause(auth.caller(request))
         return see_other("/cluster", "Cluster paused. No new runs start until you resume it.")
 
     async def hold_level(self, request: web.Request) -> web.Response:
-        """Keep the way back to the older release open."""
         await self._frame.services.level.hold(auth.caller(request))
         return see_other(
             "/cluster",
@@ -88,13 +84,11 @@ class ClusterPage:
         )
 
     async def release_level(self, request: web.Request) -> web.Response:
-        """Let the level rise once all nodes run the new release."""
         await self._frame.services.level.release(auth.caller(request))
         return see_other(
             "/cluster", "Hold released. The feature level rises once all nodes are upgraded."
         )
 
     async def resume(self, request: web.Request) -> web.Response:
-        """Launch again."""
         await self._frame.services.cluster.resume(auth.caller(request))
         return see_other("/cluster", "Cluster resumed. Jobs run on schedule again.")

@@ -17,7 +17,6 @@ class TemplateCompiler:
         self._lock = asyncio.Lock()
 
     async def get(self, environment: jinja2.Environment, name: str) -> jinja2.Template:
-        """Return the compiled template."""
         if name not in self._compiled:
             async with self._lock:
                 self._compiled |= await asyncio.to_thread(_compile, environment, name)

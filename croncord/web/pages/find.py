@@ -1,4 +1,4 @@
-"""Go to anything: pages, jobs, nodes and runs by a few letters. Also what the palette (Ctrl+K) shows."""
+"""Quick search for pages, jobs, nodes and runs. Also used by the Ctrl+K palette."""
 
 import re
 from typing import Any, NamedTuple
@@ -18,7 +18,7 @@ _RUN_ID = re.compile(r"[0-9a-v]{24}")
 
 
 class Place(NamedTuple):
-    """Somewhere to go."""
+    """A search result."""
 
     kind: str
     name: str
@@ -46,17 +46,16 @@ PLACES: tuple[tuple[str, str, Role], ...] = (
 
 
 class FindPage:
-    """`GET /find`."""
+    """Handler for `GET /find`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of this page."""
         return [web.get("/find", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show what fits the letters, the best first."""
+        """Show the matches, best first."""
         caller = auth.caller(request)
         typed = request.query.get("q", "").strip()[:200]
         words = typed.lower().split()
@@ -79,7 +78,7 @@ class FindPage:
             nodes = await self._frame.services.cluster.nodes(stale=True)
             fitting = [n for n in nodes if all(word in n["name"].lower() for word in words)]
             for node in fitting[:_NODES]:
-                # Of very many, the page of the list may be another one.
+                # With many nodes, this one may not be on the first page of the list.
                 listed = address("/nodes", {}, q=node["name"] if len(nodes) > NODES_SIZE else "")
                 href = f"{listed}#node-{node['name']}"
                 found.append(Place("Node", node["name"], href, node["state"]))

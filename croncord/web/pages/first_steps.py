@@ -1,4 +1,4 @@
-"""The first steps of a new cluster: a first run, more nodes, and a channel that receives failures."""
+"""Onboarding checklist: a first run, more nodes, and a channel for failure notifications."""
 
 from typing import NamedTuple
 
@@ -10,11 +10,11 @@ SCRIPT = (
 )
 SCHEDULE = "*/5 * * * *"
 _JOBS_MAX = 3
-"""With more jobs than these nobody is new here."""
+"""The checklist is hidden if there are more jobs than this."""
 
 
 class FirstSteps(NamedTuple):
-    """Which steps are done."""
+    """Progress of the checklist."""
 
     has_run: bool
     nodes: int
@@ -27,7 +27,7 @@ class FirstSteps(NamedTuple):
 async def first_steps(
     services: Services, caller: Caller, *, jobs: int, has_run: bool, nodes: int
 ) -> FirstSteps | None:
-    """Return the steps for who may take them; None once they are done or there are many jobs."""
+    """Return the checklist, or None if it is complete or not relevant to the caller."""
     if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
         return None
     has_channel = bool(await services.notifications.channels(caller, stale=True))

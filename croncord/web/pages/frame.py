@@ -1,4 +1,4 @@
-"""What every page has: the header with the cluster's pulse, banners, the viewer's choices, CSRF."""
+"""Page rendering: templates, cluster status header, banners, preferences and CSRF token."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -43,7 +43,7 @@ _INDENTATION = re.compile(r"^[ \t]+", re.MULTILINE)
 _ADDRESS = re.compile(
     r"""(\s(?:href|src|action|formaction|data-log|data-lines|content)="(?:0;url=)?)(/|{{(.*?)}})"""
 )
-"""An address in a template, or the expression that it begins with."""
+"""Matches a URL attribute in a template that starts with `/` or an expression."""
 _CHOICES = {
     THEME: ("auto", "light", "dark"),
     TIMES: ("job", "mine", "utc"),
@@ -52,10 +52,9 @@ _CHOICES = {
 
 
 class AsWritten(Extension):
-    """Templates are written for people who read them: indented, and with addresses from `/` on."""
+    """Jinja extension that strips indentation and adds the public path prefix to URLs."""
 
     def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:  # noqa: ARG002 - as jinja2 calls it
-        """Return the source without indentation, each address below the path of the public one."""
         return _ADDRESS.sub(_below_root, _INDENTATION.sub("", source))
 
 
@@ -67,12 +66,12 @@ def _below_root(found: re.Match[str]) -> str:
 
 
 def below(path: str, root: str) -> str:
-    """Return an address of ours below the root; one that leads elsewhere as it is."""
+    """Add the path prefix `root` to a local path. Return other URLs unchanged."""
     return f"{root}{path}" if root and path.startswith("/") else path
 
 
 def setup_templates(app: web.Application) -> None:
-    """Make the pages' templates, filters and assets known to the application."""
+    """Set up the Jinja environment and its filters."""
     filters: dict[str, Callable[..., Any]] = {
         "duration": format.duration,
         "bytes": format.byte_size,
@@ -100,7 +99,7 @@ def setup_templates(app: web.Application) -> None:
     attribute_or_key = environment.getattr
 
     def key_or_attribute(obj: Any, attribute: str) -> Any:
-        """Spare `job.name` the exception with which jinja2 learns that it is a key."""
+        """Look up dict keys directly, avoiding the AttributeError that Jinja would catch first."""
         if type(obj) is dict and attribute in obj and not hasattr(obj, attribute):
             return obj[attribute]
         return attribute_or_key(obj, attribute)
@@ -109,7 +108,7 @@ def setup_templates(app: web.Application) -> None:
 
 
 class Frame:
-    """The parts behind the pages, and how a page is put together."""
+    """Renders pages and gives their handlers access to the services."""
 
     def __init__(self, services: Services, logs: RunLogs) -> None:
         self.services = services
@@ -118,7 +117,6 @@ class Frame:
         self._compiler = TemplateCompiler()
 
     def choices(self, request: web.Request) -> "Choices":
-        """Return how this browser wants to see things."""
         return Choices(request.cookies)
 
     async def page(
@@ -129,7 +127,7 @@ class Frame:
         *,
         status: int = 200,
     ) -> web.Response:
-        """Render a whole page; the note of the last action is shown once."""
+        """Render a full page. The flash message of the last action is shown once."""
         merged = {**self._common(request), **(context or {})}
         compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
         pieces = compiled.generate(merged)
@@ -150,7 +148,7 @@ class Frame:
         *,
         status: int = 200,
     ) -> web.Response:
-        """Render a template with what all templates may use."""
+        """Render a page fragment with the common template context."""
         merged = {**self._common(request), **(context or {})}
         return aiohttp_jinja2.render_template(template, request, merged, status=status)
 
@@ -190,7 +188,7 @@ FRAME = web.AppKey("frame", Frame)
 
 
 class Choices:
-    """Theme, times and shortcuts as this browser wants them, kept in cookies; unknown values are ignored."""
+    """The browser's theme, time zone and shortcut preferences. Invalid cookies are ignored."""
 
     def __init__(self, cookies: Mapping[str, str]) -> None:
         self.theme = _one_of(THEME, cookies)
@@ -200,11 +198,11 @@ class Choices:
 
     @property
     def zone(self) -> str:
-        """The zone of lists and of everything that belongs to no job."""
+        """The time zone for lists and for pages that are not about one job."""
         return "UTC" if self.times == "utc" else self.own_zone
 
     def zone_for(self, job_zone: str | None) -> str:
-        """Return the zone of a page about one job."""
+        """Return the time zone for a page about one job."""
         return job_zone if self.times == "job" and job_zone else self.zone
 
 
@@ -222,7 +220,7 @@ def _known_zone(name: str) -> str:
 
 
 class Pulse:
-    """What this node knows about the cluster without asking anybody, for header and banners."""
+    """Cluster status for the header and banners, from this node's local state."""
 
     def __init__(
         self, freshness: Mapping[str, Any], now: datetime, *, is_public: bool = False
@@ -240,7 +238,7 @@ class Pulse:
 
     @property
     def others(self) -> list[dict[str, Any]]:
-        """Some other nodes whose pages can be opened: none by the address that they share."""
+        """A few other nodes to link to. Empty if the browser uses the shared public URL."""
         if self._is_public:
             return []
         found = [peer for peer in self.members if peer["name"] != self.node and peer["http"]]
@@ -248,7 +246,7 @@ class Pulse:
 
 
 def signed_in(request: web.Request) -> Caller | None:
-    """Return who looks at the page, None when nobody is signed in."""
+    """Return the signed-in caller, or None."""
     try:
         return auth.caller(request)
     except Unauthenticated:
@@ -256,7 +254,7 @@ def signed_in(request: web.Request) -> Caller | None:
 
 
 def see_other(location: str, note: str = "") -> web.Response:
-    """Answer a form: go on to that page, which shows the note once."""
+    """Return a 303 redirect. The target page shows `note` once, as a flash message."""
     response = web.Response(status=303, headers={"Location": location})
     if note:
         response.set_cookie(
@@ -266,21 +264,21 @@ def see_other(location: str, note: str = "") -> web.Response:
 
 
 def keep_choice(response: web.Response, name: str, value: str) -> None:
-    """Keep a choice of the viewer if it is one."""
+    """Store a preference in a cookie, if the value is valid."""
     if value in _CHOICES.get(name, ()):
         response.set_cookie(name, value, max_age=_YEAR_SECONDS, path="/", samesite="Lax")
 
 
 def schedule_list(schedule: str | list[str]) -> list[str]:
-    """Return the expressions of a job as the API gives them, one or several, as a list."""
+    """Normalize a job's `schedule` field to a list of expressions."""
     return [schedule] if isinstance(schedule, str) else list(schedule)
 
 
 @jinja2.pass_context
 def schedule_words(context: Context, job: Mapping[str, Any]) -> str:
-    """Say a job's schedule in English; `H` is drawn from the job's id."""
+    """Describe a job's schedule in English. `H` is resolved from the job ID."""
     schedule = tuple(schedule_list(job["schedule"]))
-    target = job.get("target", {})  # what is coming up has none
+    target = job.get("target", {})  # upcoming runs have no target
     on_boot = target.get("on_boot", False)
     if schedule == ("@manual",) and not on_boot and "after" in job:
         if job["after"]:
@@ -291,7 +289,7 @@ def schedule_words(context: Context, job: Mapping[str, Any]) -> str:
 
 
 def _upstream_words(job: Mapping[str, Any]) -> str:
-    """Name the jobs that start this one: `After extract succeeds or cleanup fails`."""
+    """Describe the upstream jobs: `After extract succeeds or cleanup fails`."""
     named = [f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"][:_UPSTREAM_NAMED]]
     if more := len(job["after"]) - len(named):
         named.append(format.count(more, "more upstream job"))
@@ -302,5 +300,5 @@ _words = lru_cache(maxsize=20_000)(explain_all)
 
 
 def utc_now_text(now: datetime) -> str:
-    """Return an instant for the `datetime` attribute."""
+    """Format a time for the HTML `datetime` attribute."""
     return now.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,4 +1,4 @@
-"""Live updates: the stream that makes open pages refresh, and renderings that the pages share."""
+"""Live updates: the event stream that refreshes open pages, and a cache of rendered pages."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ from croncord.web.stream import Event, send_events
 INDEX_HEADER: Final = "X-Croncord-Index"
 """The Raft log index of the change that made a page refresh."""
 SHARED_SECONDS: Final = 1.0
-"""Pages also show what has no index, such as the time and the nodes' load."""
+"""Cache lifetime. Pages also show data without a log index, such as the time and node load."""
 SHARED_MAX: Final = 100
 
 _WITH_SAVED_VIEWS: Final = frozenset({"/jobs", "/runs"})
@@ -31,13 +31,12 @@ _SHARED: Final = _WITH_SAVED_VIEWS | {"/", "/nodes", "/cluster", "/jobs/{job}", 
 
 
 class ChangeStream:
-    """`GET /live`."""
+    """Handler for `GET /live`."""
 
     def __init__(self, frame: Frame) -> None:
         self._live = frame.services.live
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of the stream."""
         return [web.get("/live", self.stream)]
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
@@ -63,9 +62,10 @@ class _Rendering:
 
 
 class SharedPages:
-    """Renders a refresh once for all users with equal rights and display preferences.
+    """Renders a page refresh once for all users with equal permissions and preferences.
 
-    The page is rendered for an anonymous caller with these rights, so it contains nothing personal.
+    The page is rendered for an anonymous caller with these permissions, so it contains nothing
+    personal.
     """
 
     def __init__(self, frame: Frame) -> None:
@@ -77,7 +77,7 @@ class SharedPages:
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Answer the refresh of a page with a rendering that is recent enough."""
+        """Serve a page refresh from the cache if the cached page is recent enough."""
         if not self._is_shared(request):
             return await handler(request)
         caller = auth.caller(request)

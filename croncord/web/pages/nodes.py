@@ -1,4 +1,4 @@
-"""The machines as a list: found, filtered, counted in groups, and drained together."""
+"""The nodes page: search, filters, grouping, and actions on one or many nodes."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -24,7 +24,7 @@ from croncord.web.query import Pairs, address, local_path
 
 _RUNNING_SHOWN = 30
 _FILTER_FROM: Final = 12
-"""Fewer machines are seen at once, without a form that filters them."""
+"""The filter form is shown only with more nodes than this."""
 _STATES: Final = ("up", "down", "draining", "joining")
 _ROLES: Final = ("leader", "follower", "observer", "worker")
 _LABEL: Final = "label:"
@@ -33,23 +33,22 @@ Json = dict[str, Any]
 
 
 class Group(NamedTuple):
-    """Machines that have a state, a role, a version or the value of a label in common."""
+    """Nodes with the same state, role, version or label value."""
 
     name: str
     href: str
-    """The list of them; empty where no filter finds just these."""
+    """URL of the group's node list, or empty if no filter selects exactly these nodes."""
     states: Counter[str]
     runs: int
 
 
 class NodePages:
-    """`/nodes`, and what is done to one machine or to all that it shows."""
+    """Handlers for `/nodes` and the node actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/nodes", self.show),
             web.post("/nodes/drain", self.drain),
@@ -63,7 +62,7 @@ class NodePages:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show the machines that match or groups of them, and what runs."""
+        """Show the matching nodes or their groups, and the running runs."""
         caller, query = auth.caller(request), request.query
         context = await cluster_context(self._frame, caller)
         everything: list[Json] = context["nodes"]
@@ -107,11 +106,11 @@ class NodePages:
         return await self._frame.page(request, "nodes.html", context)
 
     async def drain(self, request: web.Request) -> web.Response:
-        """Give the machines that match no new runs."""
+        """Drain all nodes that match the filter."""
         return await self._set_draining(request, draining=True)
 
     async def undrain(self, request: web.Request) -> web.Response:
-        """Give the machines that match runs again."""
+        """Undrain all nodes that match the filter."""
         return await self._set_draining(request, draining=False)
 
     async def _set_draining(self, request: web.Request, *, draining: bool) -> web.Response:
@@ -122,19 +121,17 @@ class NodePages:
         nodes = count(changed, "node")
         note = f"Draining {nodes}. Current runs continue." if draining else f"Resumed {nodes}."
         return see_other(
-            address("/nodes", wanted._asdict(), state=""),  # theirs is another one now
+            address("/nodes", wanted._asdict(), state=""),  # their state has changed
             note,
         )
 
     async def drain_one(self, request: web.Request) -> web.Response:
-        """Give the node no new runs."""
         name = request.match_info["name"]
         await self._frame.services.cluster.drain(auth.caller(request), name)
         note = f"Draining {name}. It gets no new runs, and its current runs continue."
         return see_other(await _list_before(request), note)
 
     async def undrain_one(self, request: web.Request) -> web.Response:
-        """Give the node runs again."""
         name = request.match_info["name"]
         await self._frame.services.cluster.undrain(auth.caller(request), name)
         return see_other(await _list_before(request), f"Resumed {name}. It accepts new runs again.")
@@ -162,7 +159,7 @@ class NodePages:
         return await self._frame.page(request, "node_secrets.html", {"report": report})
 
     async def accept_labels(self, request: web.Request) -> web.Response:
-        """Accept the labels that the dialog has shown."""
+        """Accept exactly the labels that the dialog showed."""
         caller, name = auth.caller(request), request.match_info["name"]
         caller.require("admin")
         try:
@@ -174,7 +171,6 @@ class NodePages:
         return see_other(await _list_before(request), f"Accepted the labels of {name}.")
 
     async def revoke_join_token(self, request: web.Request) -> web.Response:
-        """Revoke a join token."""
         await self._frame.services.join_tokens.revoke(
             auth.caller(request), request.match_info["id"]
         )
@@ -182,7 +178,7 @@ class NodePages:
 
 
 async def _list_before(request: web.Request) -> str:
-    """Return the list that the button was in, with its filter."""
+    """Return the URL of the filtered list from which the form was sent."""
     return local_path(str((await form_of(request)).get("next", "")), "/nodes")
 
 
@@ -193,14 +189,14 @@ def _filter(pairs: Pairs) -> NodeFilter:
 
 
 def _groupings(nodes: list[Json]) -> list[tuple[str, str]]:
-    """Return by what machines can be grouped, and how that is called."""
+    """Return the grouping options as (key, label) pairs."""
     labels = sorted({key for node in nodes for key in node["labels"]})
     own = [(name, name) for name in ("state", "role", "version")]
     return [*own, *((_LABEL + key, key) for key in labels)]
 
 
 def _groups(nodes: list[Json], by: str, query: Mapping[str, str]) -> list[Group]:
-    """Count machines by state, role, version or `label:KEY`; those without that label come last."""
+    """Group nodes by state, role, version or `label:KEY`. Nodes without the label come last."""
     key = by.removeprefix(_LABEL) if by.startswith(_LABEL) else ""
     members: dict[str, list[Json]] = {}
     for node in nodes:

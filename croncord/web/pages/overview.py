@@ -1,4 +1,4 @@
-"""The first page: is anything wrong, what runs, what is next."""
+"""The overview page: failures, active runs and upcoming runs."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
@@ -27,21 +27,19 @@ from croncord.web.pages.jobs.history import history
 _LIMIT = 200
 _RUNNING, _LATEST, _STRIP = 8, 8, 30
 _LOOKED_AT = 50
-"""Jobs looked at for the latest runs: those that are paused or closed have ticks all the time."""
+"""Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
 
 
 class Overview:
-    """`GET /`."""
+    """Handler for `GET /`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [web.get("/", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show the pulse of everything."""
         caller = auth.caller(request)
         services = self._frame.services
         now = services.clock.now()
@@ -111,16 +109,16 @@ class Overview:
 
 
 def _has_run(job: Mapping[str, Any]) -> bool:
-    """Whether a job's newest row is a run, and no tick that was skipped."""
+    """Return whether the job has a last run that was not skipped."""
     return job["last_run"] is not None and job["last_run"]["state"] != "skipped"
 
 
 def half_hours(
     past: Mapping[str, Any], ahead: Mapping[str, Any], now: datetime
 ) -> list[tuple[str, dict[str, int]]]:
-    """Put twelve hours of outcomes and twelve of plans behind each other.
+    """Join twelve hours of results and twelve hours of scheduled runs into one timeline.
 
-    The half-hour that it is now has both: what has ended, and what is planned for the rest of it.
+    The current half-hour has both finished and scheduled runs.
     """
     steps = [(step["at"], dict(step["states"])) for step in past["steps"]]
     last, since = instant(steps[-1][0]), instant(ahead["since"])
@@ -140,7 +138,7 @@ def half_hours(
 
 
 def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:
-    """Return where the axis has every third hour of the zone's clock, in percent, and its word."""
+    """Return the position in percent and the label of every third local hour on the axis."""
     found = []
     for index, at in enumerate(steps):
         local = (instant(at) or datetime.now(UTC)).astimezone(zone_info(zone))
@@ -151,14 +149,14 @@ def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:
 
 
 def now_at(past: Mapping[str, Any], now: datetime) -> float:
-    """Return where now is on the timeline, in its units of ten per step."""
+    """Return the position of the current time on the timeline, at ten units per step."""
     since = instant(past["since"])
     assert since is not None
     return round((now - since).total_seconds() / 60 / float(past["step_minutes"]) * 10, 2)
 
 
 def by_job(failures: list[Run]) -> dict[str, dict[str, Any]]:
-    """Group failures by job id: the newest run of each and how many there were, newest first."""
+    """Group failures by job ID, newest first, with each job's latest run and count."""
     groups: dict[str, dict[str, Any]] = {}
     for run in sorted(failures, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
         group = groups.setdefault(run.job_id, {"run": run, "count": 0, "since": ""})
@@ -168,7 +166,7 @@ def by_job(failures: list[Run]) -> dict[str, dict[str, Any]]:
 
 
 def fullest_disk(nodes: list[dict[str, Any]]) -> tuple[float, str] | None:
-    """Return the share that is used of the fullest disk, and whose it is."""
+    """Return the used fraction of the fullest disk and the name of its node."""
     disks = [(node["disk"], node["name"]) for node in nodes if node["disk"]]
     return max(
         ((disk["used_bytes"] / disk["total_bytes"], name) for disk, name in disks), default=None

@@ -1,7 +1,7 @@
-"""Lists in pages: what is shown, and the addresses before and after.
+"""Pagination of list pages.
 
-The service gives cursors that only lead on. The address therefore carries the trail of cursors that
-led here, so that "Previous" works without scripts and from a bookmark.
+The service's cursors only go forward. The URL therefore carries the trail of earlier cursors, so
+that "Previous" works without JavaScript and from a bookmark.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,14 +12,14 @@ from multidict import MultiDict
 from croncord.web.query import address
 
 SIZE = 60
-"""Rows of a page: with long names and thirty runs in each strip it stays under 150 kB."""
+"""Rows per page. Keeps a page under 150 kB with long names and 30 runs per history strip."""
 NODES_SIZE = 40
-"""The same for nodes: each row brings three meters and the question before removing it."""
+"""Rows per page of nodes. Each row has three meters and a removal dialog."""
 _TRAIL_MAX = 30
 
 
 class Shown(NamedTuple):
-    """What the pager says and where it leads; empty addresses mean no such page."""
+    """The pager's label and links. An empty URL means that there is no such page."""
 
     words: str
     previous: str
@@ -27,13 +27,13 @@ class Shown(NamedTuple):
 
 
 def start_of(query: Mapping[str, str]) -> int:
-    """Return how many entries come before this page, as the address says."""
+    """Return the number of entries before this page, from the `at` parameter."""
     text = query.get("at", "")
     return min(int(text), 10_000_000) if text.isdecimal() and len(text) < 9 else 0
 
 
 def sliced(rows: Sequence[Any], query: Mapping[str, str], size: int = SIZE) -> dict[str, Any]:
-    """Return the page of a list that is at hand as a whole, as a service answers it."""
+    """Return one page of an in-memory list, in the format of the service layer."""
     end = start_of(query) + size
     following = str(end) if end < len(rows) else None
     return {"items": rows[end - size : end], "total": len(rows), "next_cursor": following}
@@ -42,7 +42,7 @@ def sliced(rows: Sequence[Any], query: Mapping[str, str], size: int = SIZE) -> d
 def shown(
     path: str, query: Mapping[str, str], answer: Mapping[str, Any], size: int = SIZE
 ) -> Shown:
-    """Describe the page of a list that the service answered."""
+    """Return the pager for a page from the service layer."""
     start, count, total = start_of(query), len(answer["items"]), answer.get("total")
     cursor, following = query.get("cursor", ""), answer["next_cursor"]
     trail = [step for step in query.get("trail", "").split(".") if step]

@@ -1,4 +1,4 @@
-"""What belongs to no page: assets, the pulse for scripts, and how this browser wants to see things."""
+"""Routes shared by all pages: static assets, cluster status and display preferences."""
 
 from aiohttp import web
 
@@ -9,13 +9,12 @@ from croncord.web.query import local_path
 
 
 class Chrome:
-    """`/static`, `/pulse`, `/preferences`."""
+    """Handlers for `/static`, `/pulse` and `/preferences`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes."""
         return [
             web.get("/static/{hash}/{name}", self._frame.assets.serve),
             web.get("/favicon.ico", self.favicon),
@@ -24,16 +23,16 @@ class Chrome:
         ]
 
     async def favicon(self, _request: web.Request) -> web.Response:
-        """Send browsers that ask by themselves to the icon."""
+        """Redirect the browser's automatic `/favicon.ico` request to the icon."""
         return see_other(self._frame.assets.url("favicon.svg"))
 
     async def pulse(self, request: web.Request) -> web.Response:
-        """Show header and banner alone, for a page that asks every few seconds."""
+        """Render only the status header and banner, which open pages poll."""
         auth.caller(request)
         return self._frame.fragment(request, "pulse_only.html")
 
     async def prefer(self, request: web.Request) -> web.Response:
-        """Keep the theme, the kind of times or the shortcuts' switch, and go back."""
+        """Store the theme, time zone and shortcut preferences, and redirect back."""
         post = await form_of(request)
         response = see_other(local_path(str(post.get("next", ""))))
         keep_choice(response, THEME, str(post.get("theme", "")))

@@ -1,4 +1,4 @@
-"""Pages for what went wrong: in words, with a next step, and nothing typed thrown away."""
+"""Error pages that suggest a next step and preserve form input."""
 
 from urllib.parse import quote
 
@@ -15,7 +15,7 @@ _KEPT_BYTES_MAX = 64 * 1024
 
 
 async def render_error(request: web.Request, problem: Problem) -> web.StreamResponse:
-    """Show a problem to a person; who is not signed in is sent to do so and comes back."""
+    """Show an error page. An unauthenticated user is sent to sign in and returns afterwards."""
     frame = request.app[FRAME]
     if problem.status == web.HTTPUnauthorized.status_code:
         carried = await carried_from(request)
@@ -39,10 +39,10 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
 
 
 def _may_be_signed_in(request: web.Request) -> bool:
-    """Whether the browser came by a link of another site, as from a chat, and held the cookie back.
+    """Return whether the browser may have withheld its cookie after a cross-site link.
 
-    It brings the cookie once a page of ours leads on; a redirect does not count as one. Without TLS
-    browsers do not say whence they come.
+    It sends the cookie once one of our pages navigates; a redirect is not enough. Without TLS,
+    browsers do not send `Sec-Fetch-Site`.
     """
     site = request.headers.get("Sec-Fetch-Site")
     if site is None:
@@ -51,9 +51,10 @@ def _may_be_signed_in(request: web.Request) -> bool:
 
 
 async def _again(request: web.Request) -> list[tuple[str, str]] | None:
-    """Return the fields of a small form, so that its button can be pressed again.
+    """Return the fields of a small form, so that the user can submit it again.
 
-    None if a secret is among them, except of a run: its page asks for what is not kept.
+    Returns None if the form has a secret, unless it starts a run: that page asks for the omitted
+    values again.
     """
     size = request.content_length if request.body_exists else 0
     if request.method != "POST" or size is None or size > _KEPT_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Rejects page URLs that repeat a single-valued parameter, instead of ignoring one of the values."""
+"""Middleware that rejects page URLs which repeat a single-valued query parameter."""
 
 from types import MappingProxyType
 

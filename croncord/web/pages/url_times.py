@@ -1,4 +1,4 @@
-"""Times in the address of a page."""
+"""Parsing of times in query parameters."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -7,9 +7,9 @@ from croncord.schedule import instant_in
 
 
 def moment(query: Mapping[str, str], name: str, zone: str) -> datetime | None:
-    """Read `2027-01-31`, `2027-01-31 14:30` in that zone, or `2027-01-31T14:30Z`; None for nothing.
+    """Parse `2027-01-31` or `2027-01-31 14:30` in `zone`, or `2027-01-31T14:30Z`.
 
-    Raises Invalid with the field's name.
+    Returns None for an empty parameter. Raises Invalid with the field's name.
     """
     text = query.get(name, "").strip()
     return instant_in(text, zone, field=name) if text else None

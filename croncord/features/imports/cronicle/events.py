@@ -1,9 +1,9 @@
-"""Cronicle: its events as jobs.
+"""Conversion of Cronicle events to jobs.
 
-What the fields mean is said in the API reference of Cronicle 0.9 ("Event Data Format", "Event Timing
-Object"): a wall time must be in every list that there is, days and weekdays both, and the scheduler looks
-once a minute. User, directory and variables of a run come from the event's plugin; its category can switch
-it off, limit it, and say what the event does not.
+The fields follow the API reference of Cronicle 0.9 ("Event Data Format", "Event Timing Object"). A
+wall time must match every list that is present, including both days and weekdays, and is checked
+once a minute. A run's user, directory and variables come from the event's plugin. Its category can
+disable it, limit it and provide defaults.
 """
 
 import re
@@ -39,9 +39,9 @@ _LOG_BYTES_MIN = 1024
 _LOG_BYTES_MAX = 1 << 30
 
 _ID = re.compile(r"(?=.*\d)[a-z0-9]{8,}")
-"""What ids look like that Cronicle draws; a server may be called so too."""
+"""The format of Cronicle's generated IDs. A server name may match it too."""
 _OF_CATEGORY = ("notify_success", "notify_fail", "web_hook", "memory_limit", "cpu_limit")
-"""What a category says for its events that do not say it themselves."""
+"""Event fields for which the category provides defaults."""
 _WAITING = (
     "at the limit, CronCord keeps one scheduled run per job waiting and skips later ones, whereas "
     "Cronicle dropped them all"
@@ -49,9 +49,9 @@ _WAITING = (
 
 
 def read_cronicle(data: bytes, *, name: str, timezone: str) -> list[Found]:
-    """Return every event of a file; `timezone` is that of the old servers.
+    """Convert every event of a file; `timezone` is that of the Cronicle servers.
 
-    Raises ConfigError when the file is neither an export nor a schedule of Cronicle.
+    Raises ConfigError if the file is neither a Cronicle export nor a schedule.
     """
     export = read_export(decode_text(data, name), name)
     taken: set[str] = set()
@@ -105,7 +105,7 @@ def _with_defaults(event: Record, category: Record) -> Record:
 
 
 def _why_never(event: Record, export: Export) -> str:
-    """Return why Cronicle starts no run of an event at all, not even when a chain asks for it."""
+    """Return why Cronicle never runs an event, even when chained; empty if it can run."""
     for kind, name in (("category", "categories"), ("plugin", "plugins")):
         entry = export.named(name, event.get(kind))
         if entry is None and name in export.lists:
@@ -116,7 +116,7 @@ def _why_never(event: Record, export: Export) -> str:
 
 
 def _switch_off(event: Record, export: Export, found: Found) -> None:
-    """Keep off what is off there. Who disables an event keeps it from running by itself only."""
+    """Disable the job as in Cronicle, where a disabled event can still be started by a chain."""
     never, fields = _why_never(event, export), found.fields
     enabled = is_on(event.get("enabled", 1))
     fields["paused"] = bool(never) or not (enabled or "after" in fields)
@@ -184,7 +184,7 @@ def _take_timing(event: Record, fields: dict[str, Any], found: Found, timezone: 
 
 
 def _weeks(days: frozenset[int], weekdays: frozenset[int]) -> str:
-    """Return days of the month and weekdays that must both match, as in `MON#1`: 1 to 7 are the first."""
+    """Express days and weekdays that must both match as nth weekdays, such as `MON#1`."""
     weeks = [n for n in range(1, 6) if days >= frozenset(range(7 * n - 6, min(7 * n, 31) + 1))]
     if len(days) != sum(min(7, 38 - 7 * n) for n in weeks):
         raise Refused(
@@ -219,7 +219,7 @@ def _years(timing: Record) -> frozenset[int]:
 
 
 def _column(numbers: frozenset[int], low: int, high: int) -> str:
-    """Return a field of a cron expression, ranges as ranges."""
+    """Format a cron field, with consecutive numbers as ranges."""
     if len(numbers) == high - low + 1:
         return "*"
     parts: list[str] = []
@@ -314,7 +314,7 @@ def _take_category(event: Record, fields: dict[str, Any], found: Found, category
 
 
 def _lock(title: str, record: Record, places: int) -> str:
-    """Return a lock with that many places, named by the id where the title has other letters."""
+    """Return a lock with that limit, named after the record's ID if the title is not ASCII."""
     name = title if title.isascii() else f"cronicle-{record.get('id')}"
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", name).strip("-.") or "job"
     return f"{name[:100]}:{places}"
@@ -357,10 +357,10 @@ def _take_limits(event: Record, fields: dict[str, Any], found: Found) -> None:
 
 
 def _chain(export: Export, found: Sequence[Found]) -> None:
-    """Put what an event starts when it ends into the job that is started."""
+    """Convert Cronicle's chains into dependencies of the downstream jobs."""
     by_id = {str(event.get("id")): one for event, one in zip(export.events, found, strict=True)}
     following: dict[str, set[str]] = {}
-    """By name, which jobs come after a job."""
+    """The downstream jobs of each job, by name."""
     for event, own in zip(export.events, found, strict=True):
         for name, on in (("chain", "success"), ("chain_error", "failure")):
             if not event.get(name):
@@ -384,7 +384,7 @@ def _chain(export: Export, found: Sequence[Found]) -> None:
 
 
 def _leads_to(wanted: str, start: str, following: Mapping[str, set[str]]) -> bool:
-    """Whether a job is another one or comes after it, at however many steps."""
+    """Return whether `wanted` is `start` or is downstream of it."""
     seen, waiting = {start}, [start]
     while waiting:
         new = following.get(waiting.pop(), set()) - seen

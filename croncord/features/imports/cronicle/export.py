@@ -1,7 +1,8 @@
-"""What a file of Cronicle holds: its data export (`control.sh export`), or its API's `get_schedule`.
+"""Parsing of a Cronicle export (`control.sh export`) or `get_schedule` API response.
 
-An export is lines of `key - JSON`. Each list has a line that says how long it is, and pages: events are in
-`global/schedule/N`. The answer of the API has events only, and not all of them unless it was asked for all.
+An export has lines of `key - JSON`. Each list has a header line with its length, followed by pages;
+events are in `global/schedule/N`. An API response has only events, and is incomplete unless the
+request asked for all of them.
 """
 
 from collections.abc import Mapping
@@ -17,21 +18,21 @@ _LISTS = ("schedule", "categories", "plugins", "server_groups")
 
 @dataclass(frozen=True)
 class Export:
-    """The events of a file, and what they name by id."""
+    """The events of a file, and the records that they refer to."""
 
     events: list[Record]
     missing: int
-    """How many more events there are, by what the file says itself."""
+    """Number of events that the file announces but does not contain."""
     lists: dict[str, dict[str, Record]] = field(default_factory=dict)
-    """The other lists that the file has, by their names and by id."""
+    """The file's other lists, by list name and record ID."""
 
     def named(self, name: str, key: object) -> Record | None:
-        """Return an entry of a list; None when it has none, or the file does not have the list."""
+        """Return a record of a list; None if the record or the list is missing."""
         return self.lists.get(name, {}).get(str(key))
 
 
 def read_export(text: str, name: str) -> Export:
-    """Return what a file holds. Raises ConfigError when it is no file of Cronicle, or damaged."""
+    """Parse a file. Raises ConfigError if it is not from Cronicle or is corrupted."""
     if text.lstrip().startswith(("{", "[")):
         answer = json_of(text, name)
         rows = answer.get("rows") if isinstance(answer, dict) else answer
@@ -54,10 +55,10 @@ def read_export(text: str, name: str) -> Export:
 
 
 def _pages(text: str, name: str) -> tuple[dict[str, list[Any]], int]:
-    """Return the entries of each list, and how many events there should be."""
+    """Return the records of each list, and the announced number of events."""
     lists: dict[str, list[Any]] = {}
     length = 0
-    # Not splitlines(): JSON may hold other characters that end a line for it.
+    # Not splitlines(), which also splits at characters that JSON strings may contain.
     for number, line in enumerate(text.split("\n"), 1):
         key, _, value = line.strip().partition(" - ")
         top, _, rest = key.partition("/")

@@ -1,7 +1,8 @@
-"""Cronicle: the script of an event, and as whom, where and with which variables it runs.
+"""Conversion of a Cronicle event's script, user, working directory and environment.
 
-Its shell plugin runs scripts. Since user and directory belong to a plugin, people make copies of it, with other
-ids and parameters of their own, which scripts find as variables (Cronicle's documents on plugins).
+Scripts run through Cronicle's shell plugin. Because the user and directory are plugin settings,
+installations often have copies of it with other IDs and custom parameters, which scripts receive as
+variables (see Cronicle's plugin documentation).
 """
 
 import re
@@ -19,17 +20,17 @@ _VARIABLES = {
     "JOB_NOW": "CRONCORD_NOMINAL_TIME",
     "JOB_SOURCE": "CRONCORD_TRIGGER",
 }
-"""What Cronicle tells a script, and where it finds that here."""
+"""Cronicle's environment variables, with their CronCord equivalents."""
 _TOLD = re.compile(
     r"\b(?:CRONICLE|JOB_(?:ALGO|CATCH_UP|CATEGORY|CATEGORY_TITLE|CHAIN|CHAIN_ERROR|COMMAND|EVENT|EVENT_TITLE"
     r"|HOSTNAME|ID|LOG|MULTIPLEX|NOTES|NOTIFY_FAIL|NOTIFY_SUCCESS|NOW|PLUGIN|PLUGIN_TITLE|RETRIES|SOURCE"
     r"|STAGGER|TIMEOUT|TIMEZONE|TIME_START|WEB_HOOK))\b"
 )
-"""The variables that its documents promise."""
+"""Matches the variables that Cronicle documents."""
 
 
 def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], found: Found) -> None:
-    """Take what an event runs. `plugin` is None when the file does not have it. Raises Refused."""
+    """Import an event's script; `plugin` is None if the file lacks it. Raises Refused."""
     name = str(event.get("plugin") or "")
     runs_shell = "shell-plugin.js" in str(plugin.get("command")) if plugin else name == "shellplug"
     if not runs_shell:
@@ -59,7 +60,7 @@ def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], fo
 
 
 def _params(event: Record, plugin: Record) -> dict[str, Any]:
-    """Return what a plugin is given. Its own list decides: events keep parameters of former plugins."""
+    """Return the parameters that the plugin declares; events keep those of former plugins too."""
     params = event.get("params")
     params = params if isinstance(params, dict) else {}
     listed = plugin.get("params")
@@ -77,7 +78,7 @@ def _params(event: Record, plugin: Record) -> dict[str, Any]:
 def _take_surroundings(
     plugin: Record, params: Mapping[str, Any], fields: dict[str, Any], found: Found
 ) -> None:
-    """Take the user, the directory and the variables of the plugin; its parameters are variables too."""
+    """Import the plugin's user, directory and variables. Its parameters become variables too."""
     user, group = (str(plugin.get(name) or "") for name in ("uid", "gid"))
     if user:
         fields["user"] = "root" if user == "0" else user
@@ -108,12 +109,12 @@ def _take_surroundings(
 
 
 def _text(value: object) -> str:
-    """Return a value of JSON as JavaScript turns it into text."""
+    """Convert a JSON value to a string as JavaScript does."""
     return str(value).lower() if isinstance(value, bool) else "" if value is None else str(value)
 
 
 def _filled_in(text: str, variables: Mapping[str, str]) -> tuple[str, str]:
-    """Return a parameter with the variables that it names, or as it is and one that is not known here."""
+    """Expand the variables in a parameter, or return it unchanged with the first unknown one."""
     names = re.findall(r"(?<!\\)\$(\w+)", text)
     if unknown := next((name for name in names if name not in variables), ""):
         return text, unknown

@@ -1,8 +1,7 @@
-"""Reads crontabs: what each line means, and the job that does the same.
+"""Crontab parsing and conversion to jobs.
 
-lines = read_crontab(text, system=True, cron=CRONS["cronie"])
-for line in lines: print(describe(line))
-for entry, fields in job_fields(lines, file="/etc/crontab", timezone="Europe/Berlin"): ...
+`read_crontab` parses a file, `describe` explains each parsed line, and `job_fields` converts the
+entries to job definitions.
 """
 
 from croncord.features.imports.crontab.dialects import CRONS, Cron

@@ -1,4 +1,4 @@
-"""`croncord crontab import`: crontabs as jobs of the cluster, and the jobs kept in step with them."""
+"""`croncord crontab import`: import crontabs as jobs and keep the jobs in sync."""
 
 import argparse
 import socket
@@ -38,7 +38,6 @@ from croncord.text.files import STANDARD_INPUT
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `crontab` and its verb."""
     verbs = add_noun(nouns, "crontab", "migrate jobs from crontabs")
     verb = add_verb(
         verbs,
@@ -172,7 +171,7 @@ async def _follow(client: Client, found: Found, zone: str, args: argparse.Namesp
 
 
 async def _node_of(client: Client, named: str) -> str:
-    """Return which node the crontabs are from: the named one or this machine, empty when it is none."""
+    """Return the crontabs' source node: the named node or this host; empty if not a node."""
     answering = str((await client.get(path_of("cluster")))["node"])
     if not named and client.asks_this_machine:
         return answering
@@ -188,7 +187,7 @@ async def _node_of(client: Client, named: str) -> str:
 async def _compare(
     client: Client, found: Found, items: Sequence[ImportedLine], home: Home
 ) -> list[Stale]:
-    """Note with each line what importing it does to the cluster; returns the jobs without a line."""
+    """Record the planned change in each item, and return the jobs whose lines are gone."""
     if (await client.get(path_of("cluster")))["level"]["agreed"] == 1:
         for item in items:
             if item.spec and isinstance(item.line, Entry):
@@ -207,7 +206,7 @@ async def _note_unmatched(client: Client, items: Sequence[ImportedLine]) -> list
 
 
 async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[Stale]) -> None:
-    """Make the changes that were found, and remove these jobs; what is refused is noted in the items."""
+    """Apply the planned changes and delete the `gone` jobs. Record rejections in the items."""
     by_name = {
         item.spec.name: item
         for item in items
@@ -240,7 +239,7 @@ def _delete(client: Client, job: Stale) -> Any:
 
 
 def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:
-    """Return what the crontabs mean; `here` is the node that they are from, if it is one."""
+    """Parse the crontabs. `here` is their source node, if any."""
 
     def doubts(entry: Entry, crontab: Crontab) -> Iterable[str]:
         return doubts_about(entry, crontab) if crontab.is_installed or not args.node else ()

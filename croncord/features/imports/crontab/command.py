@@ -1,8 +1,8 @@
-r"""The command of a crontab entry: percent signs, tests before it, and the script that does the same.
+r"""Conversion of a crontab command to an equivalent script.
 
-An unescaped `%` ends the command, what follows is its standard input with each further `%` a line
-end, and a line end is added if the last is missing. `\%` is a percent sign. Debian's cron also makes
-one backslash of two in the command, though not in its input.
+An unescaped `%` ends the command. The rest is its standard input, in which each further `%` is a
+newline, and a missing final newline is added. `\%` is a literal percent sign. Debian's cron also
+collapses a double backslash in the command, but not in the input.
 """
 
 import re
@@ -24,7 +24,7 @@ _BEFORE_KEYWORD = _OPENING | _CLOSING | {";", "&&", "||", "|", "&", "then", "els
 
 
 def split_percent(text: str, *, halves_backslashes: bool) -> tuple[str, str | None]:
-    """Return the command and its standard input; None when there is no `%` that ends it."""
+    """Return the command and its standard input, which is None without an unescaped `%`."""
     escaped = {"%", "\\"} if halves_backslashes else {"%"}
     command: list[str] = []
     i = 0
@@ -42,20 +42,22 @@ def split_percent(text: str, *, halves_backslashes: bool) -> tuple[str, str | No
 
 def _input(text: str) -> str:
     lines = re.sub(r"(\\?)%", lambda m: "%" if m[1] else "\n", text)
-    unfinished = lines.rstrip("\\")  # whether a line end is missing, cron asks of what is before
+    unfinished = lines.rstrip(
+        "\\"
+    )  # cron ignores trailing backslashes when it checks for a newline
     return lines if unfinished == "" or unfinished.endswith("\n") else lines + "\n"
 
 
 def is_cut(command: str) -> bool:
-    """Whether a command that a `%` ended was probably meant to go on, as `echo $(date +%F)`."""
+    """Whether a `%` probably cut the command off by accident, as in `echo $(date +%F)`."""
     is_open = command.count("(") > command.count(")") or any(command.count(q) & 1 for q in "'\"`")
     return is_open or command.endswith("+")
 
 
 def script(command: str, stdin: str, shell: str) -> str:
-    """Return the script that does what `shell -c command` does with `stdin` to read.
+    """Return a script that is equivalent to `shell -c command` with the given input.
 
-    But for its status when a test before the command says no: cron takes no notice of that.
+    The exception is that it exits with 0 if a leading test fails, because cron ignores that status.
     """
     lines = [f"#!{shell}"]
     if stdin:
@@ -69,7 +71,7 @@ def script(command: str, stdin: str, shell: str) -> str:
 
 
 def cannot_script(command: str, stdin: str | None, shell: str) -> str:
-    """Return why a script could not do what the line does; empty if it can."""
+    """Return why the line cannot be converted to a script; empty if it can."""
     if len(command) - len(command.rstrip("\\")) & 1:
         return (
             "the command ends with a backslash, which a script would treat as a line continuation"
@@ -82,9 +84,9 @@ def cannot_script(command: str, stdin: str | None, shell: str) -> str:
 
 
 def without_failing_tests(command: str) -> str:
-    """Let `[ -x PROGRAM ] && PROGRAM` end well where the program is not there.
+    """Make `[ -x PROGRAM ] && PROGRAM` exit with 0 if the test fails.
 
-    Only where the tests decide about all of the command.
+    The command is rewritten only if the tests guard all of it.
     """
     tests, end = [], 0
     while m := _TEST.match(command, end):
@@ -95,11 +97,11 @@ def without_failing_tests(command: str) -> str:
 
 
 def _is_one_list(command: str) -> bool:
-    """Whether nothing of it would run if a command before it, joined by `&&`, failed."""
+    """Whether none of the command would run after a failed command joined by `&&`."""
     if "\\'" in command or '\\"' in command:
-        return False  # quotes that are none; the reader of words does not know them
+        return False  # shlex does not handle escaped quotes in this mode
     words = shlex.shlex(command, posix=False, punctuation_chars=True)
-    words.commenters = ""  # in $# there is none
+    words.commenters = ""  # the # in $# does not start a comment
     depth, may_be_keyword = 0, True
     try:
         for word in words:
@@ -109,5 +111,5 @@ def _is_one_list(command: str) -> bool:
                 return False
             may_be_keyword = word in _BEFORE_KEYWORD
     except ValueError:
-        return False  # a quote is not closed
+        return False  # unclosed quote
     return depth == 0

@@ -1,4 +1,4 @@
-"""From crontabs to jobs: what each line becomes. Pure."""
+"""Conversion of crontab lines to job definitions."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -25,36 +25,35 @@ from croncord.jobfiles.plan import JobChange
 
 @dataclass
 class ImportedLine:
-    """A line of a crontab and what becomes of it; settings and refused lines are no jobs."""
+    """A crontab line and its import result. Settings and rejected lines have no job."""
 
     crontab: Crontab
     line: Line
     doubts: tuple[str, ...] = ()
-    """What on this machine speaks against how it was read."""
+    """Warnings from this host that suggest that the line was misread."""
     spec: JobSpec | None = None
     change: JobChange | None = None
-    """What importing it does to the cluster, once that was compared."""
+    """The planned change; set by the comparison with the existing jobs."""
     kept: Sequence[str] = ()
-    """Fields of its job that were changed in the cluster, and stay so."""
+    """Job fields that were edited in the cluster and are preserved."""
     refusal: str = ""
-    """Why it is not imported."""
+    """The reason why it is not imported."""
     pam: PamSettings = field(default_factory=PamSettings)
     """Added to `spec` by the comparison with the existing jobs."""
 
     @property
     def number(self) -> int:
-        """Which line of its file, from 1."""
+        """The line number, starting at 1."""
         return self.line.line
 
     @property
     def text(self) -> str:
-        """What the line says."""
         line = self.line
         return f"{line.name}={line.value}" if isinstance(line, Assignment) else line.text.strip()
 
     @property
     def sentence(self) -> str:
-        """What was understood."""
+        """A description of how the line was interpreted."""
         return describe(self.line, self.crontab.user)
 
     @property
@@ -67,13 +66,13 @@ class ImportedLine:
 
     @property
     def remarks(self) -> tuple[str, ...]:
-        """What differs a little from what cron would do, or is probably meant otherwise."""
+        """Notes on differences from cron and on likely mistakes."""
         notes = () if isinstance(self.line, Refusal) else self.line.notes
         return (*notes, *self.warnings)
 
     @property
     def is_setting(self) -> bool:
-        """Whether it only sets something for the lines below it."""
+        """Whether it is a variable assignment for the following lines."""
         return isinstance(self.line, Assignment)
 
 
@@ -88,10 +87,10 @@ def read_lines(
     doubts_about: Callable[[Entry, Crontab], Iterable[str]] | None = None,
     pam_of: Callable[[Entry, Crontab], PamSettings] | None = None,
 ) -> list[ImportedLine]:
-    """Return every line that means something, in order, with the job that does the same.
+    """Return every significant line in order, with its equivalent job.
 
-    `home` is where the crontabs are from, and `node` the same if it is one: the jobs stay there,
-    or without `is_bound` only those that run at its start.
+    `home` is the host that the crontabs come from, and `node` is its name if it is a node. The jobs
+    are pinned to that node; without `is_bound`, only the @reboot jobs are.
     """
     found: list[ImportedLine] = []
     given: dict[str, int] = {}

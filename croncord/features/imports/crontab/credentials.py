@@ -1,4 +1,4 @@
-"""Recognizes environment variables that probably hold a credential."""
+"""Detection of environment variables that probably hold a credential."""
 
 import re
 

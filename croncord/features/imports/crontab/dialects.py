@@ -1,4 +1,4 @@
-"""The crons that crontabs are written for, where they read the same line in different ways."""
+"""The supported cron implementations and the differences in their crontab syntax."""
 
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -7,17 +7,17 @@ from typing import Final, Literal
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cron:
-    """How one cron reads a crontab."""
+    """The crontab dialect of one cron implementation."""
 
     name: str
     switch_off: str = "systemctl disable --now cron"
-    """What ends it on its machine, for good."""
+    """The command that permanently disables it."""
     path: str = "/usr/bin:/bin"
-    """PATH of a command when the file sets none; empty for that of the daemon."""
+    """The default PATH of commands; empty if they inherit the daemon's."""
     options: str = ""
-    """Letters of the options that may stand before a command."""
+    """The option letters that may precede a command."""
     has_log_prefix: bool = False
-    """Whether a `-` may stand before the schedule."""
+    """Whether a `-` may precede the schedule."""
     pam_services: tuple[str, ...] = ()
     """The names that its file in /etc/pam.d can have; empty if it does not use Linux-PAM."""
     has_percent: bool = True
@@ -25,21 +25,21 @@ class Cron:
     halves_backslashes: bool = False
     """Whether `\\\\` in a command is one backslash."""
     wraps: Literal["never", "sunday", "always"] = "never"
-    """Which ranges may fall: none, `fri-sun` only, or `22-6` too."""
+    """The descending ranges that work: none, only those like `fri-sun`, or also `22-6`."""
     draws: bool = False
-    """Whether `10~20` is drawn at random."""
+    """Whether `10~20` selects a random value."""
     counts_from: bool = False
-    """Whether `5/10` goes on to the end: 5, 15, 25."""
+    """Whether `5/10` means 5, 15, 25 and so on."""
     has_groups: bool = False
     """Whether the user column may hold `user:group`."""
     has_zones: bool = False
-    """Whether CRON_TZ and RANDOM_DELAY move the times below them."""
+    """Whether CRON_TZ and RANDOM_DELAY affect the schedules below them."""
     has_variables: bool = True
     """Whether a file can set more than SHELL and MAILTO."""
     overlap: Literal["allow", "skip"] = "allow"
-    """What becomes of a run that is due while the one before goes on."""
+    """The concurrency policy for a run that is due while the previous one is running."""
     drops_file: bool = False
-    """Whether one wrong line keeps the whole file from being run."""
+    """Whether one invalid line disables the whole file."""
 
 
 DEBIAN: Final = Cron(
@@ -77,4 +77,4 @@ BSD: Final = Cron(
 CRONS: Final = MappingProxyType(
     {"debian": DEBIAN, "cronie": CRONIE, "busybox": BUSYBOX, "bsd": BSD}
 )
-"""By the names that people give them."""
+"""By the name used in `--cron`."""

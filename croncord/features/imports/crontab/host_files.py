@@ -1,4 +1,4 @@
-"""Which crontabs are meant, and what their places and this machine say about them."""
+"""Discovery of crontab files, and detection of this host's cron and time zone."""
 
 import re
 import shutil
@@ -20,7 +20,7 @@ _SPOOLS = {
     "/etc/crontabs": "busybox",
     "/var/cron/tabs": "bsd",
 }
-"""Where crons keep the crontabs of people, each under its owner's name; and which cron, if only one does."""
+"""Spool directories with one crontab per user, and the cron implementation if it is unique."""
 _DEBIANS_NAMES = re.compile(r"[A-Za-z0-9_-]+")
 _LEFT_OVER = re.compile(r"[.#].*|.*~|.*\.rpm(save|orig|new)")
 _BYTES_MAX = 2 * 2**20
@@ -32,28 +32,28 @@ _ZONE_FILE = Path("/etc/timezone")
 
 @dataclass
 class Found:
-    """The crontabs that files and directories hold."""
+    """The crontabs found in the given files and directories."""
 
     crontabs: list[Crontab] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     """Files that cron would not read."""
     folders: list[str] = field(default_factory=list)
-    """How the places of all crontabs begin that were looked for: who is not found is gone."""
+    """Location prefixes that were scanned. A crontab there that was not found has been removed."""
 
 
 def whole_cron() -> list[str]:
-    """Return where this machine has crontabs: its own and those of its users."""
+    """Return the system and user crontab locations that exist on this host."""
     return [place for place in (*SYSTEM_FILES, *_SPOOLS) if Path(place).exists()]
 
 
 def find_crontabs(
     names: Iterable[str], *, system: bool, user: str = "", cron: Cron | None = None
 ) -> Found:
-    """Return the crontabs of files and directories.
+    """Read the crontabs in files and directories. `-` is standard input.
 
-    /etc/crontab and /etc/cron.d have a user column whatever `system` says; files of cron's spool
-    belong to the user they are named after. `-` is standard input. `cron` is for which they were
-    written; None: find out. Raises ConfigError or Invalid for what cannot be read.
+    /etc/crontab and /etc/cron.d have a user column regardless of `system`. Files in a spool
+    directory belong to the user that they are named after. `cron` is the implementation, or None to
+    detect it. Raises ConfigError or Invalid for unreadable input.
     """
     found = Found()
     for name in names:
@@ -81,7 +81,7 @@ def _files(directory: Path) -> list[Path]:
 
 
 def _is_read(name: str, cron: Cron, *, system: bool) -> bool:
-    """Whether cron reads a file of that name: Debian's is strict, though not with people's crontabs."""
+    """Whether cron reads a file of that name. Debian's is strict about system crontabs."""
     if system and cron is CRONS["debian"]:
         return _DEBIANS_NAMES.fullmatch(name) is not None
     return _LEFT_OVER.fullmatch(name) is None
@@ -107,7 +107,7 @@ def _read(name: str, *, system: bool, user: str, cron: Cron | None) -> Crontab:
 
 
 def _text(name: str) -> str:
-    """Return the text; bytes that are none stay what they are, for the reader to refuse their lines."""
+    """Read a crontab. Invalid bytes are preserved so that the parser rejects their lines."""
     data = read_bytes(name, at_most=_BYTES_MAX)
     try:
         text = decode_text(data, name_of(name))
@@ -119,7 +119,7 @@ def _text(name: str) -> str:
 
 
 def machine_cron() -> Cron:
-    """Return the cron of this machine; Debian's when it has none."""
+    """Detect this host's cron implementation; Debian's if none is installed."""
     if crond := shutil.which("crond", path=_SYSTEM_PATH):
         return CRONS["busybox" if Path(crond).resolve().name == "busybox" else "cronie"]
     has_other = shutil.which("cron", path=_SYSTEM_PATH) and not _DEBIAN.exists()
@@ -127,7 +127,7 @@ def machine_cron() -> Cron:
 
 
 def doubts_about(entry: Entry, crontab: Crontab) -> Iterator[str]:
-    """Yield what the users and programs of this machine say against how a line was read."""
+    """Yield warnings if this host's users and programs suggest a misread user column."""
     if not has_unix_users():
         return
     first, _, rest = entry.command.strip().partition(" ")
@@ -142,16 +142,13 @@ def doubts_about(entry: Entry, crontab: Crontab) -> Iterator[str]:
 
 
 def machine_zone() -> str:
-    """Return the name of the time zone in which cron on this machine reads its times.
-
-    Raises ConfigError when the machine does not tell.
-    """
+    """Return the time zone that cron uses on this host. Raises ConfigError if unknown."""
     try:
         target = str(_ZONE_LINK.readlink())
     except FileNotFoundError:
-        return "UTC"  # what the C library takes when there is no such file
+        return "UTC"  # the C library's default without this file
     except OSError:
-        target = ""  # a copy, not a link: Debian also writes the name down
+        target = ""  # a copy, not a link; Debian also stores the name in /etc/timezone
     if "zoneinfo/" in target:
         return target.rpartition("zoneinfo/")[2]
     try:

@@ -1,4 +1,4 @@
-"""Entries of a crontab as jobs: fields of the API, and words."""
+"""Conversion of crontab entries to job fields and to descriptions."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -12,7 +12,7 @@ from croncord.schedule.explain import explain
 
 DESCRIPTION_MAX = 4000
 MISSED_AFTER_SECONDS = 60
-"""A run that is as late as this does not start any more: cron would be at its next minute."""
+"""A run this late is skipped, because cron would already be at its next minute."""
 
 
 def job_fields(
@@ -27,12 +27,14 @@ def job_fields(
     is_bound: bool = True,
     given: dict[str, int] | None = None,
 ) -> list[tuple[Entry, dict[str, Any]]]:
-    """Return each entry with the fields of its job, named as the API names them.
+    """Return each entry with the API fields of its job. As in cron, missed runs are skipped.
 
-    `file` gives the names their first word, `source` is what descriptions call the crontab;
-    `timezone` is that of the machine, `node` its name if it is one; without `is_bound` only what
-    runs at its start stays there. `user` owns a crontab without user column. What was missed
-    is not caught up, as under cron. Names that are `given` are not given again.
+    - `file` supplies the first word of the job names.
+    - `source` names the crontab in job descriptions.
+    - `timezone` is the host's time zone, and `node` its node name, if it is a node.
+    - Without `is_bound`, only `@reboot` jobs are pinned to that node.
+    - `user` owns a crontab that has no user column.
+    - `given` holds the names that are already taken.
     """
     given = {} if given is None else given
     found = []
@@ -62,9 +64,9 @@ def job_fields(
 
 
 def describe(line: Line, user: str = "") -> str:
-    """Say what was understood of a line, in one sentence; notes follow in brackets.
+    """Describe a parsed line in one sentence, followed by its notes in parentheses.
 
-    `user` owns a crontab without user column.
+    `user` owns a crontab that has no user column.
     """
     if isinstance(line, Refusal):
         return f"Line {line.line} is not imported: {line.reason}."

@@ -1,20 +1,20 @@
-"""What a crontab holds, line by line."""
+"""The parsed lines of a crontab."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 
 class NotImported(ValueError):
-    """Why a line is not imported."""
+    """A line cannot be imported. The message gives the reason."""
 
 
 class NotCron(NotImported):
-    """Why not: cron does not accept the line either."""
+    """A line cannot be imported, and cron rejects it too."""
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """`NAME = value`: holds for the entries below it."""
+    """A `NAME = value` line, which applies to the entries below it."""
 
     line: int
     name: str
@@ -24,26 +24,26 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One job: when, who, what, and the settings that hold at its place in the file."""
+    """A job line, with the settings in effect at its position in the file."""
 
     line: int
     text: str
-    """The line as it stands in the file."""
+    """The original line."""
     schedule: str
     at_boot: bool
-    """Whether it runs when its machine has started, and only then."""
+    """Whether it runs only at boot (`@reboot`)."""
     user: str
-    """The user column of a system crontab; empty in a user's own."""
+    """The user column of a system crontab; empty in a user crontab."""
     command: str
-    """What cron hands to the shell, its percent signs already undone."""
+    """The command that cron passes to the shell, after processing percent signs."""
     stdin: str = ""
-    """What cron writes to the command's standard input: the part after the first `%`."""
+    """The command's standard input: the part after the first `%`."""
     shell: str = "/bin/sh"
     environment: Mapping[str, str] = field(default_factory=dict)
     home: str = ""
-    """Where it runs if the file sets HOME; otherwise the user's home directory."""
+    """The working directory if the file sets HOME; empty for the user's home directory."""
     timezone: str = ""
-    """The zone that CRON_TZ names; otherwise that of the machine."""
+    """The zone from CRON_TZ; empty for the host's time zone."""
     jitter_seconds: int = 0
     is_single: bool = False
     """Whether `-s` allows only one run at a time."""
@@ -52,13 +52,13 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A line that cannot be imported with its meaning, and why."""
+    """A line that cannot be imported faithfully, with the reason."""
 
     line: int
     text: str
     reason: str
     is_no_cron: bool = False
-    """Whether cron does not accept it either."""
+    """Whether cron rejects it too."""
 
 
 Line = Assignment | Entry | Refusal

@@ -1,4 +1,4 @@
-"""Names for the jobs of a crontab: what a command is for, in two or three of its own words."""
+"""Generation of job names from the words of crontab commands."""
 
 import re
 from pathlib import PurePath
@@ -6,7 +6,7 @@ from pathlib import PurePath
 _LONGEST = 60
 _WORDS = 2
 _LOOKED_AT = 1000
-"""Characters of a command that may give a name."""
+"""Only this many characters of a command are used for its name."""
 _UNTELLING = re.compile(
     r"""
     '[^']*' | "[^"]*" | `[^`]*` | \$\([^)]*\)     # quoted text, what other commands print
@@ -29,14 +29,14 @@ _COMMON = frozenset(
         """,
     )
 )
-"""Words that tell nothing about what a command is for."""
+"""Words that say nothing about the purpose of a command."""
 
 
 def name_for(command: str, file: str, given: dict[str, int]) -> str:
-    """Return a name such as `certbot-renew` that is not given yet, and note it.
+    """Return an unused name such as `certbot-renew`, and record it in `given`.
 
-    The first word is the file's name. More words of the command follow where two do not tell it
-    from others, then numbers; `given` has the highest number of each name.
+    It consists of the file name and two words of the command. More words, and then a number, are
+    added if needed to make it unique. `given` holds the highest number used for each name.
     """
     stem = stem_of(file)
     telling = [
@@ -58,7 +58,7 @@ def name_for(command: str, file: str, given: dict[str, int]) -> str:
 
 
 def stem_of(file: str) -> str:
-    """Return the first word of all names for a file."""
+    """Return the prefix of all job names from a file."""
     return _plain(PurePath(file).name.removesuffix(".crontab").removesuffix(".txt")) or "crontab"
 
 

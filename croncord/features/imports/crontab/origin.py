@@ -1,8 +1,8 @@
-"""Which jobs came from a crontab, and what becomes of them when it is imported again. Pure.
+"""Matching of imported jobs to their crontab lines, and updates on re-import. Pure.
 
-A job remembers its crontab, its line, and a digest of each field as it was imported. So a line that
-moved or got another time finds its job, and what was changed in the cluster since is left alone. Jobs
-of release 0.1.0 have all of that in their description only.
+A job records its crontab, its line and a digest of each imported field. A line that moved or has a
+new schedule therefore still finds its job, and edits made in the cluster are preserved. Jobs
+imported by release 0.1.0 record their origin only in the description.
 """
 
 import re
@@ -23,76 +23,75 @@ from croncord.features.imports.crontab import Cron, Entry, Line, read_crontab
 from croncord.features.imports.crontab.names import stem_of
 
 UNNAMED: Final = "crontab"
-"""What one is called that came through a pipe, and its place if nobody says whose it is."""
+"""Name of a crontab read from a pipe; also its `place` if no user is given."""
 _LINE_MAX: Final = 4000
 _TOLD: Final = (
     *("description", "schedule", "timezone", "script", "user", "environment", "overlap", "misfire"),
     *("target", "working_directory", "jitter_seconds", "paused"),
 )
-"""The fields that an import decides."""
+"""The fields that an import sets."""
 _ONCE_TOLD: Final = frozenset(
     {"description", "schedule", "timezone", "script", "user", "environment"}
 )
-"""Those that release 0.1.0 wrote at each import, whatever had been changed."""
+"""The fields that release 0.1.0 overwrote on every import, even if they were edited."""
 _AS_0_1: Final = JobSpec(name="", script="", overlap="allow")
-"""What that release left in the others."""
+"""The values that release 0.1.0 left in the other fields."""
 _DESCRIBED: Final = re.compile(r"From (?P<file>.+), line \d+: (?P<line>.*)", re.DOTALL)
 
 
 @dataclass(frozen=True)
 class Crontab:
-    """A crontab, and what is known of it."""
+    """A crontab's text and metadata."""
 
     path: str
     text: str
     system: bool
     """Whether it has a user column."""
     user: str
-    """Whose it is, when its place or somebody says so."""
+    """The owner, if given explicitly or implied by the file's location."""
     cron: Cron
     place: str
-    """What tells it from the other crontabs of its machine."""
+    """Identifies it among the crontabs of its host."""
     is_installed: bool = False
     """Whether it was read from a location where this host's cron reads it."""
 
 
 @dataclass(frozen=True)
 class Home:
-    """Where crontabs are from."""
+    """The host and job name prefix of an import."""
 
     machine: str
-    """Empty where nobody says which."""
+    """Empty if not specified."""
     prefix: str = ""
-    """Of the names of their jobs: with another one they are other jobs."""
+    """Job name prefix. An import with a different prefix creates separate jobs."""
 
     @property
     def ending(self) -> str:
-        """What ends the names of all its crontabs."""
+        """The common suffix of its crontabs' names."""
         machine = f" on {self.machine}" if self.machine else ""
         return machine + (f", prefix {self.prefix}" if self.prefix else "")
 
     def name(self, crontab: Crontab) -> str:
-        """Return what jobs call a crontab that they came from."""
+        """Return the name under which jobs record `crontab` as their origin."""
         return crontab.place + self.ending
 
 
 @dataclass(frozen=True)
 class Known:
-    """A job that came from a crontab."""
+    """An existing job that was imported from a crontab."""
 
     job: Mapping[str, Any]
     """As the API lists it."""
     entry: Entry | None
-    """What its line said; None when that cannot be read any more."""
+    """Its parsed crontab line; None if the line can no longer be parsed."""
 
     @property
     def name(self) -> str:
-        """The job's name."""
         return str(self.job["name"])
 
     @property
     def remembers(self) -> bool:
-        """Whether it is known for certain where it came from."""
+        """Whether the job records its crontab in `origin`."""
         return bool(_origin(self.job).get("crontab"))
 
     def definition(self) -> JobSpec:
@@ -102,13 +101,13 @@ class Known:
 
 
 def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
-    """Return what a job remembers of the crontab that `source` names."""
+    """Return the origin record for a job imported from the crontab `source`."""
     text = "" if not isinstance(line, Entry) else line.text.strip()[:_LINE_MAX]
     return Origin(crontab=source, line=text, imported=_digests(_listed(spec)))
 
 
 def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
-    """Return the job as release 0.1.0 made it, for a cluster whose level knows no origin yet."""
+    """Return the job in the format of release 0.1.0, for feature levels without `origin`."""
     told = f"From {path}, line {line.line}: {line.text.strip()}"[:_LINE_MAX]
     return replace(spec, description=told, origin=Origin())
 
@@ -118,38 +117,38 @@ def _digests(spec: JobSpec) -> dict[str, str]:
 
 
 def digest_of(value: object) -> str:
-    """Return what a job remembers of a field as it was imported."""
+    """Return the digest that a job records for an imported field."""
     return blake2b(msgspec.json.encode(value, order="sorted"), digest_size=4).hexdigest()
 
 
 def _listed(spec: JobSpec) -> JobSpec:
-    """Return it as lists of jobs have it, with the digest of its script."""
+    """Return `spec` as job lists show it, with the script replaced by its digest."""
     return replace(spec, script=script_sha256(spec.script))
 
 
 def _origin(job: Mapping[str, Any]) -> Mapping[str, Any]:
-    return job.get("origin") or {}  # nodes of release 0.1.0 know none
+    return job.get("origin") or {}  # nodes of release 0.1.0 return no origin
 
 
 def is_imported(job: Mapping[str, Any]) -> bool:
-    """Whether a job came from another scheduler; release 0.1.0 says so in the description only."""
+    """Check whether a job was imported; release 0.1.0 records that only in the description."""
     origin = _origin(job)
     is_told = origin.get("crontab") or origin.get("line")
     return bool(is_told) or str(job["description"]).startswith("From ")
 
 
 def may_come_from(spec: JobSpec, source: str) -> bool:
-    """Whether `JobsOfCrontabs` can attribute a job to the crontab that jobs call `source`."""
+    """Check whether `JobsOfCrontabs` can attribute a job to the crontab `source`."""
     if spec.origin.crontab:
         return spec.origin.crontab == source
     return _DESCRIBED.fullmatch(spec.description) is not None
 
 
 class JobsOfCrontabs:
-    """The jobs of a cluster, by the crontabs that they came from."""
+    """A cluster's jobs, indexed by source crontab."""
 
     def __init__(self, jobs: Iterable[Mapping[str, Any]], home: Home) -> None:
-        """`home` is that of the crontabs that are imported."""
+        """`home` describes the crontabs being imported."""
         self._home = home
         self._by_source: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
         self._of_0_1: dict[Path, list[tuple[Mapping[str, Any], str]]] = defaultdict(list)
@@ -160,7 +159,7 @@ class JobsOfCrontabs:
                 self._of_0_1[Path(m["file"]).absolute()].append((job, m["line"]))
 
     def of(self, crontab: Crontab) -> list[Known]:
-        """Return those that came from a crontab, or may have."""
+        """Return the jobs that were, or may have been, imported from `crontab`."""
         jobs = [
             (job, _origin(job)["line"]) for job in self._by_source.get(self._home.name(crontab), ())
         ]
@@ -175,7 +174,7 @@ class JobsOfCrontabs:
         return [Known(job, _entry(line, crontab)) for job, line in jobs]
 
     def of_lost_files(self, folders: Iterable[str], crontabs: Iterable[Crontab]) -> list[str]:
-        """Return the names of those whose whole crontab is gone from the folders."""
+        """Return the names of jobs whose crontab no longer exists in `folders`."""
         there = {self._home.name(crontab) for crontab in crontabs}
         beginnings, end = tuple(folders), self._home.ending
         return [
@@ -208,9 +207,9 @@ def _same_name(_: Entry | None, name: str) -> Hashable:
 def pairs(
     lines: Iterable[tuple[Entry, str]], known: Sequence[Known]
 ) -> Iterator[tuple[Entry, Known]]:
-    """Yield which line, with the name that it would get, has which job.
+    """Match lines, each given with its proposed job name, to existing jobs.
 
-    The same line comes first, then the same command, then the same name.
+    Identical lines match first, then identical commands, then identical names.
     """
     for key in (_same_line, _same_command, _same_name):
         jobs: dict[Hashable, list[Known]] = defaultdict(list)
@@ -227,9 +226,9 @@ def pairs(
 
 
 def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
-    """Return the job with what its crontab says now, and the fields that stay as they were changed here.
+    """Return the job updated from its crontab, and the edited fields that were preserved.
 
-    The script is its digest where it is one of those.
+    If the script is preserved, the result holds its digest instead of its text.
     """
     changed = _changed_here(now, wanted, now.origin.imported)
     taken = {name: getattr(wanted, name) for name in _TOLD if name not in changed}
@@ -252,7 +251,7 @@ def _changed_here(now: JobSpec, wanted: JobSpec, imported: Mapping[str, str] | N
 def free_name(
     wanted: str, owner: str, current: Mapping[str, Mapping[str, Any]], taken: set[str]
 ) -> str:
-    """Return the name, or one that tells it from another crontab's job; empty if a person made that."""
+    """Return `wanted`, with a suffix if it is taken; empty if a non-imported job has it."""
     job = current.get(wanted)
     if job is not None and not is_imported(job):
         return ""

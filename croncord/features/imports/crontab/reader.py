@@ -1,9 +1,9 @@
-"""Reads a crontab as its cron does, line by line; every line is understood or refused.
+"""The crontab parser, which follows cron's rules and either parses or rejects each line.
 
-A comment is a line whose first visible character is `#`; later ones belong to the command.
-Assignments hold for the lines below them and are not expanded. A system crontab (/etc/crontab,
-/etc/cron.d) has a user column. Lines after an assignment that could not be carried over are
-refused too, because what they would do is no longer known.
+A comment is a line whose first non-blank character is `#`. A later `#` is part of the command.
+Assignments apply to the lines below them and are not expanded. A system crontab (/etc/crontab,
+/etc/cron.d) has a user column. Entries after a rejected assignment are rejected too, because they
+may depend on it.
 """
 
 import re
@@ -44,7 +44,7 @@ _OPTION_NOTES = {
 
 @dataclass(slots=True)
 class _Settings:
-    """What the assignments so far amount to."""
+    """The settings accumulated from the assignments so far."""
 
     environment: dict[str, str] = field(default_factory=dict)
     mail: dict[str, str] = field(default_factory=dict)
@@ -53,14 +53,14 @@ class _Settings:
     timezone: str = ""
     jitter_seconds: int = 0
     lost: int = 0
-    """Line of an assignment that could not be carried over."""
+    """The line number of a rejected assignment; 0 for none."""
 
 
 def read_crontab(text: str, *, system: bool, cron: Cron = DEBIAN) -> list[Line]:
-    """Return what each line of a crontab means, except blank lines and comments.
+    """Parse a whole crontab, skipping blank lines and comments. Never raises.
 
-    `system` says that there is a user column. `text` is the whole file; bytes that were no UTF-8
-    should have been decoded with `surrogateescape`, their lines are refused. Never raises.
+    `system` means that it has a user column. Decode invalid UTF-8 with `surrogateescape`, so that
+    those lines are rejected.
     """
     settings = _Settings()
     found: list[Line] = []
@@ -82,7 +82,7 @@ def read_crontab(text: str, *, system: bool, cron: Cron = DEBIAN) -> list[Line]:
 
 
 def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
-    """Return for which cron a crontab was written: `likely`, unless another takes more of its lines."""
+    """Detect a crontab's implementation: `likely`, unless another accepts more lines."""
     fewest, best = _foreign(text, likely, system=system), likely
     for cron in (CRONIE, BSD):
         if fewest and (count := _foreign(text, cron, system=system)) < fewest:
@@ -91,7 +91,7 @@ def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
 
 
 def _foreign(text: str, cron: Cron, *, system: bool) -> int:
-    """Count the lines that mean nothing to a cron."""
+    """Count the lines that an implementation does not support."""
     return sum(
         isinstance(line, Refusal)
         or (isinstance(line, Assignment) and line.name in _TIMES and not cron.has_zones)
@@ -100,7 +100,7 @@ def _foreign(text: str, cron: Cron, *, system: bool) -> int:
 
 
 def _as_never_run(lines: list[Line], cron: Cron) -> list[Line]:
-    """Note with the entries of a file that one wrong line kept from being run at all."""
+    """Add a note to each entry if an invalid line made cron ignore the whole file."""
     wrong = next((it.line for it in lines if isinstance(it, Refusal) and it.is_no_cron), None)
     if wrong is None:
         return lines
@@ -163,7 +163,7 @@ def _unquoted(value: str) -> str:
 
 
 def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]:
-    """Take an assignment in; returns notes. Raises NotImported if it cannot be carried over."""
+    """Apply an assignment and return notes. Raises NotImported if it cannot be imported."""
     if not _VARIABLE.fullmatch(name):
         raise NotImported(f"{name!r} is not a valid environment variable name")
     if name in _MAIL:
@@ -270,7 +270,7 @@ def _entry(
 
 
 def _schedule(line: str, zone: str, cron: Cron, notes: list[str]) -> tuple[str, str]:
-    """Return the schedule and the rest of the line; raise NotImported with the reason."""
+    """Return the schedule and the rest of the line. Raises NotImported."""
     if line.startswith("@"):
         word, rest = _word(line)
         return word_schedule(word), rest
@@ -314,7 +314,7 @@ def _log_prefix_note(cron: Cron, *, system: bool) -> str:
 
 
 def _options(rest: str, cron: Cron, user: str) -> tuple[str, str]:
-    """Return the letters of the options for cron that stand before a command, and the command."""
+    """Return the letters of cron's options that precede a command, and the command."""
     letters = ""
     while m := _OPTION.match(rest):
         if unknown := set(m["letters"]) - set(cron.options):
@@ -333,7 +333,7 @@ def _missing_user_hint(user: str) -> str:
 
 
 def _command(rest: str, cron: Cron, notes: list[str]) -> tuple[str, str | None]:
-    """Return the command and its standard input, None for none."""
+    """Return the command and its standard input, if any."""
     if not cron.has_percent:
         return rest, None
     command, stdin = split_percent(rest, halves_backslashes=cron.halves_backslashes)
@@ -354,6 +354,6 @@ def _command(rest: str, cron: Cron, notes: list[str]) -> tuple[str, str | None]:
 
 
 def _word(text: str) -> tuple[str, str]:
-    """Return the first word of `text` and what follows the blanks after it."""
+    """Split off the first word and the blanks after it."""
     m = re.match(r"([^ \t]*)[ \t]*(.*)", text, re.DOTALL)
     return (m[1], m[2]) if m else ("", "")

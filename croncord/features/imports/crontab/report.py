@@ -1,4 +1,4 @@
-"""What an import of crontabs tells: how each line was understood, what changes, and what to do next."""
+"""Output of `croncord crontab import`: parsed lines, changes and next steps."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -14,7 +14,7 @@ _TO_DO = {"create": "to create", "update": "to update", "unchanged": "unchanged"
 
 
 def say_understood(items: Sequence[ImportedLine], where: str) -> None:
-    """Print each line's meaning; `where` tells where the jobs will run."""
+    """Print how each line was parsed. `where` describes where the jobs will run."""
     crontab = None
     for item in items:
         if item.crontab is not crontab:
@@ -62,7 +62,7 @@ def _heading(crontab: Crontab, where: str) -> str:
 
 
 def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
-    """Name the jobs whose lines are gone, and what becomes of each."""
+    """Print the jobs whose crontab lines are gone, and whether each was deleted."""
     for job in stale:
         name = words.cell(job.name)
         if job.doubt:
@@ -76,7 +76,6 @@ def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
 
 
 def say_outcome(items: Sequence[ImportedLine]) -> None:
-    """Print what became of each job."""
     for item in items:
         where = f"{words.printable(item.crontab.path)}, line {item.number}"
         if item.refusal:
@@ -91,7 +90,7 @@ def _done(item: ImportedLine) -> str:
 
 
 def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
-    """Return `3 jobs (1 created, 2 there already; 1 with remarks), 0 lines refused`, as a sentence."""
+    """Return a summary such as `3 jobs (1 created, 2 unchanged), 0 lines rejected.`."""
     imported = [item for item in items if item.spec and not item.refusal]
     changes = [item.change.kind for item in imported if item.change]
     told = []
@@ -106,7 +105,7 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
 
 
 def say_what_is_next(items: Sequence[ImportedLine]) -> None:
-    """Tell how to switch the old cron off, after an import that brought something new."""
+    """Print how to disable the old cron, if the import created jobs."""
     jobs = [item for item in items if item.spec and not item.refusal]
     created = [item for item in jobs if item.change and item.change.kind == "create"]
     new = [item for item in created if not item.pam.expiry]
@@ -123,7 +122,6 @@ def say_what_is_next(items: Sequence[ImportedLine]) -> None:
 
 
 def as_json(item: ImportedLine) -> dict[str, Any]:
-    """Return what is told of a line."""
     return {
         "file": item.crontab.path,
         "line": item.number,
@@ -143,7 +141,7 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
 
 
 def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
-    """Return what is told of a job without a line, in the same shape."""
+    """Return the JSON of a job whose line is gone, in the same shape as `as_json`."""
     told = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
     change = "delete" if removed and not job.doubt else "unchanged"
     more = {

@@ -1,4 +1,4 @@
-"""Compares crontabs with the jobs that came from them: what importing them again changes."""
+"""Comparison of crontabs with the jobs imported from them, to plan a repeated import."""
 
 import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -32,12 +32,12 @@ Jobs = Mapping[str, Mapping[str, Any]]
 
 @dataclasses.dataclass(frozen=True)
 class Stale:
-    """A job whose line is gone from its crontab."""
+    """A job whose line is no longer in its crontab."""
 
     name: str
     version: int
     doubt: str = ""
-    """Why it is left alone all the same."""
+    """The reason for keeping the job anyway."""
 
 
 def compare(
@@ -49,11 +49,11 @@ def compare(
     *,
     candidates: Iterable[Mapping[str, Any]] | None = None,
 ) -> list[Stale]:
-    """Note with each line what importing it does to the cluster; returns the jobs without a line.
+    """Set each line's planned change, and return the jobs that no longer have a line.
 
-    Crontabs of these `folders` that are not there are gone. Of a job that keeps its script the new
-    definition has the digest only. `candidates` are those of `current` that may come from the
-    crontabs; by default all.
+    Crontabs that are missing from `folders` count as deleted. If a job keeps its script, the new
+    definition has only the digest. `candidates` are the jobs in `current` that may come from the
+    crontabs; the default is all.
     """
     known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
     taken = set(current)

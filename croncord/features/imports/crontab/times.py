@@ -1,7 +1,7 @@
-"""The time columns of a crontab entry, as strictly as its cron takes them.
+"""Validation of a crontab entry's time fields by the rules of its cron.
 
-CronCord's own expressions allow more. What cron would refuse has no meaning in a crontab that
-could be kept, and what cron accepts but never runs must not begin to run.
+CronCord's own syntax is more permissive. An expression that cron rejects has no meaning to
+preserve, and one that cron accepts but never runs must not start running after the import.
 """
 
 import re
@@ -32,9 +32,9 @@ _ITEM = re.compile(
 
 
 def word_schedule(word: str) -> str:
-    """Return the schedule of an `@word`; raise NotCron if there is none of that name.
+    """Return the schedule of an `@word`. Raises NotCron if it is unknown.
 
-    That of `@reboot` is `@manual`: the start of the machine makes it due.
+    `@reboot` becomes `@manual`, because the host's boot triggers the job.
     """
     try:
         return WORDS[word.lower()]
@@ -43,9 +43,9 @@ def word_schedule(word: str) -> str:
 
 
 def column_schedule(columns: list[str], cron: Cron) -> tuple[str, list[str]]:
-    """Return the expression for five columns, and notes; raise NotImported with the reason.
+    """Return the expression for five time fields, and notes. Raises NotImported.
 
-    A number that cron draws once when it starts, `6~15`, becomes `H(6-15)`.
+    A random range such as `6~15`, which cron resolves once at startup, becomes `H(6-15)`.
     """
     notes: list[str] = []
     texts = [
@@ -88,7 +88,7 @@ def _single(field: Field, item: str, m: re.Match[str], cron: Cron) -> str:
     if m["step"] is None or cron.counts_from:
         return item
     if cron.wraps == "always":
-        return m["low"]  # busybox takes no notice of the step
+        return m["low"]  # busybox ignores the step
     raise NotCron(f"{field.name}: {cron.name} does not accept {item!r}")
 
 

@@ -1,4 +1,4 @@
-"""Looks up the accounts of this host."""
+"""Lookup of this host's Unix accounts."""
 
 import contextlib
 import os
@@ -19,7 +19,6 @@ def has_unix_users() -> bool:
 
 @cache
 def find_user(name: str) -> UnixUser | None:
-    """Return the account, or None if it does not exist."""
     if not has_unix_users():
         return None
     import grp  # noqa: PLC0415

@@ -1,7 +1,7 @@
-"""Dkron: what `GET /v1/jobs` answers, or jobs as files for its API.
+"""Importer for Dkron jobs: the response of `GET /v1/jobs`, or job files for its API.
 
-What the fields mean is said in the documentation of Dkron 4. A job without tags runs on all nodes; a tag
-`role: web:1` on one that has it, `role: web` on all that do.
+Field semantics follow the Dkron 4 documentation. A job without tags runs on all nodes. The tag
+`role: web:1` selects one matching node, and `role: web` selects all matching nodes.
 """
 
 import re
@@ -22,14 +22,14 @@ _CONFIG = frozenset(
     {"shell", "command", "env", "cwd", "timeout", "su", "mem_limit", "mem_limit_kb"}
 )
 _OWN_TAGS = {"server": None, "role": "dkron", "region": "global"}
-"""Tags that Dkron gives its nodes by itself, and the value that says nothing; None for any."""
+"""Tags that Dkron sets on its nodes, each with the value to ignore; None ignores any value."""
 _PIECE = re.compile(
     r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:\\.|[^"\\])*)"
     | (?P<plain>`[^`]*` | \$\([^)]*\) | \$ | [^\\'"`$();&|<>\ \t\r\n]+)
     | (?P<space>[\ \t\r\n]+) | (?P<operator>[;&|<>])""",
     re.DOTALL | re.VERBOSE,
 )
-"""What a command is made of, as go-shellwords has it, by which Dkron splits it."""
+"""Command tokens as defined by go-shellwords, which Dkron uses to split commands."""
 _UNITS = {
     "": 0,
     "B": 0,
@@ -50,9 +50,9 @@ Record = Mapping[str, Any]
 
 
 def read_dkron(data: bytes, *, name: str, timezone: str) -> list[Found]:
-    """Return every job of a file; `timezone` is that of the old servers.
+    """Return all jobs in a file; `timezone` is that of the Dkron servers.
 
-    Raises ConfigError when the file holds no jobs of Dkron.
+    Raises ConfigError if the file contains no Dkron jobs.
     """
     value = json_of(decode_text(data, name), name)
     jobs = [value] if isinstance(value, dict) else value
@@ -74,7 +74,7 @@ def read_dkron(data: bytes, *, name: str, timezone: str) -> list[Found]:
                 f"the file defines this job {times} times; the last definition is used"
             )
     while any(_check_parent(job, found) for job in jobs):
-        pass  # a refusal passes on from parent to child
+        pass  # a rejection propagates from parent to child
     return list(found.values())
 
 
@@ -171,7 +171,7 @@ def _take_surroundings(config: Record, fields: dict[str, Any], found: Found) -> 
 
 
 def _bytes(text: str) -> int:
-    """Return how many bytes `512MB` are, 0 for no text. Raises Refused."""
+    """Convert a size such as `512MB` to bytes; 0 if `text` is empty. Raises Refused."""
     match = re.fullmatch(r"\s*([0-9]+(?:\.[0-9]*)?)([A-Z]*)\s*", text.upper())
     if text and (not match or match[2] not in _UNITS):
         raise Refused(f"mem_limit must be a size such as 512MB, not {text!r}")
@@ -193,7 +193,7 @@ def _script(command: str, config: Record, found: Found) -> str:
 
 
 def _words(command: str) -> tuple[list[str], str]:
-    """Return a command without a shell, and the operator at which it ends. Raises Refused."""
+    """Split a command into arguments; also return the operator that ends it. Raises Refused."""
     words: list[str] = []
     word: str | None = None
     position = 0
@@ -293,7 +293,7 @@ def _take_target(job: Record, fields: dict[str, Any], found: Found) -> None:
 
 
 def _check_parent(job: Record, found: Mapping[str, Found]) -> bool:
-    """Refuse a job whose parent is refused; returns whether that is new."""
+    """Reject a job whose parent is rejected; return whether it was newly rejected."""
     own, parent = found[str(job["name"])], found.get(str(job.get("parent_job") or ""))
     if parent is None or not parent.refusal or own.refusal:
         return False

@@ -1,8 +1,9 @@
-"""Schedules of Dkron: six fields, the second first, and its words.
+"""Conversion of Dkron schedules: six fields with seconds first, and `@` keywords.
 
-It reads them with robfig/cron 3 (documented in Dkron's "Cron Specification"). There a field counts as a
-star only when it is `*` or `?`, also as `*/1`; with both days restricted one of them is enough. In Vixie
-cron, and here, also `*/2` counts as a star; where that makes a difference its numbers are written out.
+Dkron parses them with robfig/cron 3 (see Dkron's "Cron Specification"), where only `*`, `?` and
+`*/1` count as a wildcard. If both day fields are restricted, either may match. Vixie cron and
+CronCord also treat `*/2` as a wildcard, so such a field is expanded to a list where the difference
+matters.
 """
 
 import re
@@ -37,7 +38,7 @@ _DAY, _WEEKDAY = 3, 5
 
 
 class Kept(NamedTuple):
-    """A schedule as a job of ours has it."""
+    """A Dkron schedule converted for a CronCord job."""
 
     expression: str
     timezone: str
@@ -46,7 +47,7 @@ class Kept(NamedTuple):
 
 
 def fill_in(schedule: str, name: str) -> str:
-    """Return a schedule with the numbers that Dkron draws from the job's name for each `~`."""
+    """Replace each `~` in a schedule with the number that Dkron derives from the job's name."""
     if schedule.lstrip().startswith("@"):
         return schedule
     drawn = sum(map(ord, name))
@@ -62,7 +63,7 @@ def fill_in(schedule: str, name: str) -> str:
 
 
 def read_schedule(text: str, timezone: str) -> Kept:
-    """Return what keeps a schedule of Dkron. Raises Refused."""
+    """Convert a Dkron schedule. Raises Refused."""
     text = text.strip()
     if match := _ZONE.fullmatch(text):
         timezone, text = match[1], match[2].strip()

@@ -1,4 +1,4 @@
-"""The alerts that are active now, derived from the replicated state, and their Alertmanager names. Pure.
+"""Derives active alerts and their Alertmanager labels from the replicated state (pure).
 
 An alert is represented by a notification that describes it.
 """

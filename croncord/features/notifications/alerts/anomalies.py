@@ -1,6 +1,6 @@
-"""Finds runs that are far from what is usual for their job, while they go on and when they have succeeded.
+"""Detects runs that deviate from their job's history, while running and after a success.
 
-The leader looks into its ledger and has what it found agreed on: it stands on the run's row then.
+The leader checks its run history and commits the findings, which are stored in the run records.
 """
 
 import logging
@@ -32,16 +32,16 @@ log = logging.getLogger(__name__)
 
 LOOK_SECONDS: Final = 10.0
 _KEPT_FOR: Final = timedelta(minutes=1)
-"""Another leader looks once more at what ended so shortly before."""
+"""How long finished runs are remembered, so that a new leader can check them again."""
 _PAGE: Final = 100
 _PERIODS: Final = (timedelta(days=1), timedelta(days=7))
-"""What is so each night, or each Sunday, is usual then."""
+"""A deviation that recurs daily or weekly at the same time is not unusual."""
 _AROUND: Final = timedelta(hours=1)
 _LONGER: Final = 1.1
 
 
 class UnusualRuns:
-    """Runs on every node and looks while its node leads."""
+    """Runs on every node, but checks runs only on the leader."""
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
         self._by = f"node:{name}"
@@ -50,11 +50,11 @@ class UnusualRuns:
         self._ledger = ledger
         self._ended: list[Run] = []
         self._seen: dict[str, float] = {}
-        """How long runs that go on had taken when they were looked at."""
+        """Elapsed time of each active run when it was last checked."""
         replica.subscribe(self._on_applied)
 
     async def run(self) -> None:
-        """Look for ever; cancel to stop."""
+        """Check periodically until cancelled."""
         while True:
             await self._clock.sleep(LOOK_SECONDS)
             try:
@@ -63,7 +63,7 @@ class UnusualRuns:
                 log.warning("could not record unusual runs: %s", error)
 
     async def look(self) -> None:
-        """Have agreed what is unusual now."""
+        """Find unusual runs and commit them."""
         now, status = self._clock.now(), self._replica.status()
         self._ended = [run for run in self._ended if now - _ended_at(run) < _KEPT_FOR]
         if status.role != "leader" or self._replica.state.level < 2:
@@ -88,7 +88,7 @@ class UnusualRuns:
             self._ended += [row for row in outcome.rows if row.state is RunState.SUCCEEDED]
 
     def _long_runs(self, now: datetime) -> list[Run]:
-        """Return what has gone on for long enough since it was looked at."""
+        """Return the active runs whose elapsed time has grown enough to check them again."""
         runs = self._replica.state.open_runs
         self._seen = {run_id: seconds for run_id, seconds in self._seen.items() if run_id in runs}
         found = []
@@ -100,7 +100,7 @@ class UnusualRuns:
         return found
 
     def _unusual(self, run: Run, now: datetime) -> str:
-        """Say how a run is unusual: far from the one before it, and from the last twenty or so."""
+        """Describe how a run deviates from the previous run and recent history, or return ""."""
         state = self._replica.state
         job = state.jobs.get(run.job_id)
         if job is None or job.spec.notify.ignore_unusual or run.trigger is Trigger.BACKFILL:
@@ -118,7 +118,7 @@ class UnusualRuns:
         return "" if found.kind in kinds else found.words
 
     def _then(self, run: Run, where: RunFilter) -> Iterator[Run]:
-        """Yield the job's runs of the same time a day and a week before."""
+        """Yield the job's runs from around the same time a day and a week earlier."""
         for period in _PERIODS:
             at = run.nominal_time - period
             around = msgspec.structs.replace(where, since=at - _AROUND, until=at + _AROUND)

@@ -1,7 +1,7 @@
-"""By when a job should have succeeded again, as its schedule and its calendars let it.
+"""Missed-run alerts: when a job's next success is expected, given its schedule and calendars.
 
-`expect_within_seconds` counts from the last success. A job for office hours has none at night, and that
-is no trouble: silence that the schedule itself makes does not count.
+`expect_within_seconds` counts from the last success. Gaps in the schedule do not count, so a job
+that runs only in office hours raises no alert at night.
 """
 
 from collections.abc import Container, Sequence
@@ -17,23 +17,23 @@ from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 _AT_ONCE: Final = 1000
-"""So many ticks that a calendar closes are passed over in one look."""
+"""Maximum number of calendar-blocked scheduled times to skip in one check."""
 
 
 class _Expected(msgspec.Struct, frozen=True):
     at: datetime
     is_found: bool = True
-    """False while all ticks up to then are closed, and nobody has looked further."""
+    """False if all scheduled times up to `at` are blocked and the search must continue."""
 
 
 class Expectations:
-    """Remembers what was worked out for a job until something of it changes."""
+    """Caches each job's expected success time until the job or its last success changes."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[object, _Expected]] = {}
 
     def is_late(self, state: ClusterState, job: Job, since: datetime, now: datetime) -> bool:
-        """Whether a job that succeeded last at `since` should have done so again by now."""
+        """Check whether a job that last succeeded at `since` is overdue."""
         calendars = state.calendars_of(job)
         key = (job.version, job.anchor, since, calendars)
         known, expected = self._known.get(job.id, (None, _Expected(since, is_found=False)))
@@ -45,12 +45,12 @@ class Expectations:
         return expected.is_found and expected.at < now
 
     def keep(self, jobs: Container[str]) -> None:
-        """Forget all but these."""
+        """Drop the cache entries of all other jobs."""
         self._known = {job_id: known for job_id, known in self._known.items() if job_id in jobs}
 
 
 def _look(job: Job, calendars: Sequence[Calendar], since: datetime, after: datetime) -> _Expected:
-    """Find the first tick after an instant that may run, and by when it should have succeeded."""
+    """Find the first allowed scheduled time after `after`, and when its success is due."""
     limit = timedelta(seconds=job.spec.expect_within_seconds or 0)
     if job.spec.schedule == ("@manual",):
         return _Expected(since + limit)
@@ -64,9 +64,10 @@ def _look(job: Job, calendars: Sequence[Calendar], since: datetime, after: datet
 
 
 def _grace(job: Job, since: datetime, limit: timedelta) -> timedelta:
-    """Return how long after the first tick a success may take that follows a longer rest.
+    """Return the time allowed for a success after the first scheduled time following a gap.
 
-    As long as if the tick before it, at the usual pace, had succeeded like the last one.
+    This assumes that a run one regular interval earlier had succeeded and taken as long as the last
+    one.
     """
     usual = timedelta(seconds=pace(job.spec.schedule, job.spec.timezone) or 0)
     if not usual or usual >= limit:

@@ -1,8 +1,7 @@
-"""The alarm that nobody can agree on: a node that sees no majority says so by itself.
+"""Quorum loss alert, which each voter sends on its own because nothing can be committed.
 
-It knows the channels from its own copy of the state. What it has to say stays in its memory until it
-is taken: once per loss that it is lost, and that it is over. A node that is stopped meanwhile says no
-more.
+The node reads the channels from its local copy of the state. It sends one alert and one recovery
+per outage. They are queued only in memory, so stopping the node discards them.
 """
 
 import asyncio
@@ -22,13 +21,13 @@ from croncord.state.port import Replica
 log = logging.getLogger(__name__)
 
 SILENT_SECONDS = 20.0
-"""So long a loss must last: elections and restarts take less."""
+"""Minimum duration of a quorum loss before the alert. Elections and restarts take less."""
 LOOK_SECONDS = 1.0
 _WAITING_MAX = 100
 
 
 class QuorumAlarm:
-    """Runs on every node; only voters raise the alarm."""
+    """Runs on every node, but only voters send the alert."""
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, send: Send) -> None:
         self._name = name
@@ -37,12 +36,12 @@ class QuorumAlarm:
         self._send = send
         self._lost_at: float | None = None
         self._told: tuple[str, ...] = ()
-        """Channels that were told of the loss that goes on."""
+        """Channels that were notified of the current outage."""
         self._waiting: dict[str, deque[Delivery]] = {}
         """The queue of each channel that has a sending task."""
 
     async def run(self) -> None:
-        """Watch for ever; cancel to stop. A slow channel does not delay the others."""
+        """Monitor the quorum until cancelled. A slow channel does not delay the others."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 sending = set(self._waiting)

@@ -1,4 +1,4 @@
-"""Finds the deadlines that jobs have missed or are likely to miss, also where no run exists yet."""
+"""Finds deadlines (SLAs) that jobs have missed or are likely to miss, even without a run."""
 
 import logging
 from bisect import bisect_right
@@ -44,7 +44,7 @@ class Found(NamedTuple):
 
 
 class Deadlines:
-    """Checks all deadlines. Caches their instants, and which jobs with one are downstream of which."""
+    """Checks all deadlines. Caches their times and each job's downstream jobs with a deadline."""
 
     def __init__(self) -> None:
         self.next_at: datetime | None = None
@@ -55,7 +55,7 @@ class Deadlines:
         self._instants_before = self._instants
 
     def check(self, state: ClusterState, now: datetime) -> Found:
-        """Return what has to be reported now."""
+        """Return the deadlines to report now."""
         self.next_at = None
         self._instants_before, self._instants = self._instants, {}
         active: defaultdict[str, list[Run]] = defaultdict(list)

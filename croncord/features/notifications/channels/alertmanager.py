@@ -1,4 +1,4 @@
-"""Keeps Prometheus Alertmanager in step with the active alerts; see "Alertmanager" in DESIGN.md."""
+"""Syncs active alerts to Prometheus Alertmanager. See "Alertmanager" in DESIGN.md."""
 
 import asyncio
 import logging
@@ -125,7 +125,6 @@ class Alertmanagers:
         return await self._send_subjects(destination, [subject])
 
     async def run(self) -> None:
-        """Resend until cancelled."""
         while True:
             await self.resend()
             await self._clock.sleep(RESEND_SECONDS)
@@ -249,7 +248,10 @@ class Alertmanagers:
         return encoded | {"generatorURL": link} if link else encoded
 
     async def _post(self, channel: Channel, alerts: list[_Json]) -> Receipt:
-        """Alertmanager confirms with an empty body; a proxy's sign-in page has one."""
+        """Post alerts.
+
+        Only an empty response confirms them, since a proxy's login page has a body.
+        """
         address = self._address_of(channel)
         parts = urlsplit(address.url)
         return await post_json(

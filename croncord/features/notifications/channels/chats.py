@@ -1,7 +1,7 @@
-"""Chats and phones that people read: each gets a notice in the form that its documentation asks for.
+"""Senders for chat and push services, each in the service's documented format.
 
-Nothing in a notice can call a whole channel, whatever a job prints. The end of the output is shortened
-to what the service takes. If the rest is still too long, its last lines are replaced by their number.
+Mentions are escaped, so job logs cannot notify a whole channel. The log excerpt is shortened to fit
+the service's size limit. If the message is still too long, its last lines are replaced by a count.
 """
 
 import json
@@ -28,7 +28,7 @@ _FENCE: Final = "```"
 
 
 class Address(NamedTuple):
-    """Where a channel leads, with what opens it."""
+    """A channel's URL and credentials."""
 
     url: str
     key: str = ""
@@ -36,13 +36,13 @@ class Address(NamedTuple):
 
 
 class Told(NamedTuple):
-    """A notice on its way."""
+    """A notification being sent, with its delivery context."""
 
     id: str
-    """The same when it comes a second time."""
+    """The delivery ID, which stays the same across retries."""
     notice: Notice
     link: str
-    """To the page of the run or the job; empty if there is none."""
+    """URL of the run or job page, or empty."""
     cluster_id: str
 
 
@@ -55,7 +55,7 @@ async def slack(to: Address, told: Told) -> Receipt:
 
 
 async def mattermost(to: Address, told: Told) -> Receipt:
-    """Post to an incoming webhook, which answers `ok` and reads Markdown."""
+    """Post Markdown to an incoming webhook, which responds `ok`."""
     text = _message(told, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
     return await post_json(to.url, {"text": text}, taken=_says_ok)
 
@@ -79,12 +79,12 @@ def _has_ok_field(answer: Answer) -> str | None:
 
 
 def id_in(field: str) -> Taken:
-    """Look for what a service calls the message that it made."""
+    """Return a response check that extracts the created message's ID from `field`."""
     return lambda answer: str(answer.fields[field]) if field in answer.fields else None
 
 
 async def discord(to: Address, told: Told) -> Receipt:
-    """Post to a webhook; only with `wait` does the answer say whether the message was kept."""
+    """Post to a webhook. The response confirms the message only if `wait` is set."""
     parts = urlsplit(to.url)
     query = urlencode({**dict(parse_qsl(parts.query)), "wait": "true"})
     body = {
@@ -96,13 +96,13 @@ async def discord(to: Address, told: Told) -> Receipt:
 
 
 async def google_chat(to: Address, told: Told) -> Receipt:
-    """Post to a webhook, which answers with the message and refuses fields that it does not know."""
+    """Post to a webhook, which returns the message and rejects unknown fields."""
     text = _message(told, 4000, without_tags)
     return await post_json(to.url, {"text": text}, taken=id_in("name"))
 
 
 async def telegram(to: Address, told: Told) -> Receipt:
-    """Have a bot send plain text, with the output set as code."""
+    """Send plain text through a bot, with the log excerpt as a code block."""
     head = _head(told)
     said = _fitting(output(told.notice), 4096 - _utf16(head) - 2, _utf16)
     body: dict[str, Any] = {
@@ -118,10 +118,10 @@ async def telegram(to: Address, told: Told) -> Receipt:
 
 
 async def teams(to: Address, told: Told) -> Receipt:
-    """Start a workflow that posts a card.
+    """Trigger a Teams workflow that posts an Adaptive Card, the only format it shows.
 
-    It shows Adaptive Cards and nothing else. It answers 202 before it has run; what the older
-    connectors could not post is in the words of their 200.
+    A workflow responds 202 before it runs. Older connectors report errors in the body of a 200
+    response.
     """
     said = _fitting(output(told.notice), 14_000, lambda part: len(json.dumps(part))).splitlines()[
         -30:
@@ -161,7 +161,7 @@ def _ran_or_will_run(answer: Answer) -> str | None:
 
 
 async def ntfy(to: Address, told: Told) -> Receipt:
-    """Publish as JSON, which goes to the server itself, with the topic in the message."""
+    """Publish as JSON, which is posted to the server root with the topic in the body."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
     is_good = told.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
     lines = _first_lines(circumstances(told.notice), 3900, _utf8)
@@ -198,9 +198,9 @@ def _message(
     *,
     marks: re.Pattern[str] | None = None,
 ) -> str:
-    """Return a notice of at most so many characters, with the end of the output set as code.
+    """Format a message of at most `most` characters, with the log excerpt as a code block.
 
-    `marks` are characters that the chat would take for formatting outside of it.
+    `marks` matches the formatting characters to escape outside the code block.
     """
 
     def plain(words: str) -> str:
@@ -222,7 +222,7 @@ def _message(
 
 
 def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str:
-    """Return as many whole lines as fit, at least one, and say how many are left out."""
+    """Return as many whole lines as fit, at least one, and a count of the omitted lines."""
     text, kept = "\n".join(lines), len(lines)
     while kept > 1 and size(text) > room:
         kept -= 1
@@ -231,8 +231,8 @@ def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str
 
 
 def _fitting(said: str, room: int, size: Callable[[str], int]) -> str:
-    """Return the longest end of a text that has room."""
-    low, high = 0, len(said)  # characters left out: `high` of them are enough
+    """Return the longest suffix of the text that fits."""
+    low, high = 0, len(said)  # characters to drop; dropping `high` is always enough
     while low < high:
         middle = (low + high) // 2
         if size(said[middle:]) <= room:

@@ -1,7 +1,8 @@
-"""Giving a notice to a program of this machine: only those that the node's own settings name.
+"""Command channel: passes a notification to a program on this host.
 
-Whoever may change the cluster's settings can choose among them, and can name no other. The program
-gets the notice as JSON on its standard input; exit status 0 says that it took it.
+Only programs listed in the node's own settings can run. Users who edit cluster settings can choose
+among them but cannot add any. The program gets the notification as JSON on stdin, and exit status 0
+confirms the delivery.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ _SHOWN_CHARACTERS: Final = 200
 async def run_command(
     allowed: Mapping[str, str], name: str, body: dict[str, Any], *, node: str
 ) -> None:
-    """Run the program and feed it. Raises Undelivered."""
+    """Run the allowed program with `body` on stdin. Raises DeliveryError."""
     path = allowed.get(name)
     if path is None:
         message = f"{node} does not allow the command {name}; start the node with --notify-command"
@@ -40,7 +41,7 @@ async def run_command(
         "CRONCORD_JOB": body["job"]["name"] if body["job"] else "",
         "CRONCORD_RUN_ID": body["run"]["id"] if body["run"] else "",
     }
-    # Files, not pipes: a child that the program leaves behind may keep them open as long as it likes.
+    # Use files, not pipes, because a leftover child process could keep a pipe open indefinitely.
     with TemporaryFile() as given, TemporaryFile() as said:
         given.write(json.dumps(body).encode())
         given.seek(0)

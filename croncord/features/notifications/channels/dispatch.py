@@ -1,4 +1,4 @@
-"""From a channel and a notice to whatever takes it there."""
+"""Routes a notification to the sender for its channel type."""
 
 import json
 from collections.abc import Awaitable, Callable, Mapping
@@ -43,11 +43,11 @@ SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Told], Awaitable[Receipt
         }
     )
 )
-"""How each service is spoken to."""
+"""The sender of each chat and incident service."""
 
 
 class Senders:
-    """The ways out of one node."""
+    """Sends a node's outgoing notifications and heartbeats."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class Senders:
         left = delivery.left
         receivers = [to for to in channel.to if not left or to in left]
         if not receivers:
-            return Receipt()  # whoever was left is no receiver any more
+            return Receipt()  # the remaining recipients were removed from the channel
         secret = self._smtp_secret(smtp)
         message = compose(
             delivery, sender=smtp.sender, to=channel.to, cluster_id=cluster_id, url=url
@@ -135,7 +135,7 @@ class Senders:
             ) from None
 
     async def beat(self, state: ClusterState) -> None:
-        """Call the heartbeat's address. Raises DeliveryError."""
+        """Call the heartbeat URL. Raises DeliveryError."""
         url = self._open(HEARTBEAT_SEAL, state.notify_rule.heartbeat.sealed)
         await webhook.call(self._allowed(url))
 

@@ -1,4 +1,7 @@
-"""Services that wake people: trouble opens an incident, its end closes it. One of each job is open at a time."""
+"""Senders for PagerDuty and Opsgenie.
+
+An alert opens an incident and its recovery closes it. Each job has at most one open incident.
+"""
 
 from typing import Any, Final
 from urllib.parse import quote
@@ -13,7 +16,7 @@ _NOT_CALLED: Final = "not sent: notifications about unusual runs do not open inc
 
 
 async def pagerduty(to: Address, told: Told) -> Receipt:
-    """Send events by the Events API v2."""
+    """Send events through the Events API v2."""
     url = f"{to.url.rstrip('/').removesuffix('/v2/enqueue')}/v2/enqueue"
     event: dict[str, Any] = {"routing_key": to.key, "dedup_key": incident(told)}
     opened = event | {
@@ -43,7 +46,7 @@ def _is_event_taken(answer: Answer) -> str | None:
 
 
 async def opsgenie(to: Address, told: Told) -> Receipt:
-    """Create and close alerts by the Alert API, which Jira Service Management has too."""
+    """Create and close alerts through the Alert API, which Jira Service Management also has."""
     alerts = f"{to.url.rstrip('/').removesuffix('/v2/alerts')}/v2/alerts"
     alias = incident(told)
     close = f"{alerts}/{quote(alias, safe='')}/close?identifierType=alias"
@@ -70,7 +73,7 @@ async def opsgenie(to: Address, told: Told) -> Receipt:
 
 
 def incident(told: Told) -> str:
-    """Return what the incident is known by from its first notice to its end."""
+    """Return the incident's deduplication key, which is the same from alert to recovery."""
     notice = told.notice
     about = {
         "no_quorum": f"quorum/{notice.node}",
@@ -86,9 +89,9 @@ def incident(told: Told) -> str:
 
 
 def _steps(told: Told, opened: dict[str, Any], closed: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return what is to be sent: a test opens an incident and closes it again.
+    """Return the request bodies to send. A test opens an incident and then closes it.
 
-    Nobody is woken for a run that is only unusual: nothing would close the incident.
+    An unusual run opens no incident, because nothing would close it.
     """
     notice = told.notice
     if notice.kind == "unusual":

@@ -1,4 +1,4 @@
-"""Email notifications: composes the message, and decides what an SMTP session means for each recipient."""
+"""Email notifications: composes the message and derives each recipient's delivery result."""
 
 from collections.abc import Callable, Mapping, Sequence
 from email.header import Header
@@ -126,7 +126,7 @@ def _listed(rejected: _Rejections) -> str:
 def compose(
     delivery: Delivery, *, sender: str, to: Sequence[str], cluster_id: str, url: str
 ) -> EmailMessage:
-    """Return the mail of a delivery. The same delivery has the same Message-ID when it is repeated."""
+    """Build the email for a delivery. Retries have the same Message-ID."""
     notice = delivery.notice
     for address in (sender, *to):
         if problem := mail_address_error(address):
@@ -155,7 +155,7 @@ def _set_subject(message: EmailMessage, subject: str) -> None:
 
 
 def _on_the_wire(address: str) -> str:
-    """Return a mail address with its domain in ASCII (RFC 5891), which every server takes."""
+    """Return the email address with its domain in ASCII (RFC 5891), which every server accepts."""
     name, _, domain = address.rpartition("@")
     if domain.isascii():
         return address

@@ -1,4 +1,4 @@
-"""Posting JSON to an address, and calling one; `croncord.net.http_client` says by which rules."""
+"""HTTP requests for notification channels, under the rules of `croncord.net.http_client`."""
 
 import json
 import math
@@ -12,7 +12,11 @@ from croncord.net import http_client
 
 
 class DeliveryError(Exception):
-    """Nobody took it, or not all did. `reached` says whether somebody answered, if only to refuse."""
+    """Delivery failed for some or all recipients.
+
+    `reached` is true if the destination responded, even with a rejection. HTTP 429 and 5xx count as
+    not reached.
+    """
 
     def __init__(
         self,
@@ -27,26 +31,26 @@ class DeliveryError(Exception):
         super().__init__(message)
         self.reached = reached
         self.wait_seconds = wait_seconds
-        """How long the other side asks to be left alone."""
+        """Retry delay requested by the destination."""
         self.left = left
-        """Who of several receivers is still to get it; empty: all of them."""
+        """Recipients that still need the notification. Empty means all."""
         self.refused = refused
-        """Who of them will not get it, and why."""
+        """Recipients that were permanently rejected, with the reasons."""
         self.is_unconfirmed = is_unconfirmed
         """Whether an email was transmitted completely, so that it may have been delivered."""
 
 
 class Receipt(NamedTuple):
-    """What is known of a notice that was taken."""
+    """The result of a successful delivery."""
 
     answer: str = ""
-    """What the other side said, such as the id that it gave the message."""
+    """The destination's response, such as the message ID."""
     refused: str = ""
-    """Who of several receivers will not get it, and why."""
+    """Recipients that were permanently rejected, with the reasons."""
 
 
 class Answer(NamedTuple):
-    """What an address answered."""
+    """An HTTP response."""
 
     status: int
     said: str
@@ -54,7 +58,7 @@ class Answer(NamedTuple):
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The JSON object that it said; empty if it said something else."""
+        """The body as a JSON object, or empty if it is not one."""
         try:
             fields = json.loads(self.said)
         except (ValueError, RecursionError):
@@ -63,7 +67,7 @@ class Answer(NamedTuple):
 
 
 Taken = Callable[[Answer], str | None]
-"""Finds in a 2xx what says that a notice was taken; None if it was not."""
+"""Extracts the delivery confirmation from a 2xx response, or returns None if there is none."""
 
 TIMEOUT_SECONDS: Final = 10.0
 _READ_BYTES: Final = 16384
@@ -80,9 +84,9 @@ async def post_json(
     taken: Taken = lambda answer: answer.said,
     secrets: tuple[str, ...] = (),
 ) -> Receipt:
-    """POST it. Raises DeliveryError unless the answer is 2xx and `taken` finds what it looks for.
+    """POST a JSON body. Raises DeliveryError unless the response is 2xx and `taken` accepts it.
 
-    What is told of the answer is without `secrets` and the address.
+    The URL and `secrets` are masked in the reported response.
     """
     data = json.dumps(body).encode()
     given = {"Content-Type": "application/json", **(headers or {})}
@@ -90,7 +94,7 @@ async def post_json(
 
 
 async def call(url: str) -> None:
-    """GET it. Raises DeliveryError unless the answer is 2xx."""
+    """GET the URL. Raises DeliveryError unless the response is 2xx."""
     await _request("GET", url, None, {}, taken=lambda answer: answer.said, secrets=(url,))
 
 
@@ -129,7 +133,7 @@ async def _request(
 
 
 async def _beginning(answer: aiohttp.ClientResponse) -> tuple[bytes, Mapping[str, str]]:
-    """Return the first words of an answer, and its headers."""
+    """Return the start of the response body, and the headers."""
     said = b""
     while len(said) < _READ_BYTES and (more := await answer.content.read(_READ_BYTES - len(said))):
         said += more
@@ -137,7 +141,7 @@ async def _beginning(answer: aiohttp.ClientResponse) -> tuple[bytes, Mapping[str
 
 
 def _words(answer: Answer, secrets: tuple[str, ...]) -> str:
-    """Return why, in the words of a service that says it in JSON, or else the first words."""
+    """Return the error messages from a JSON response, or else the start of the body."""
     reasons = "; ".join(dict.fromkeys(_reasons(answer.fields)))
     return _shown(reasons, secrets, _TOLD_CHARACTERS) or _shown(answer.said, secrets)
 
@@ -162,7 +166,7 @@ def _reasons(part: Any, *, named: bool = False) -> Iterator[str]:
 
 
 def _wait_seconds(answer: Answer) -> float | None:
-    """Return how long it asks to be left alone: in the header, or as Discord and Telegram say it."""
+    """Return the retry delay from `Retry-After`, or from a Discord or Telegram response body."""
     fields = answer.fields
     inner = fields.get("parameters")
     for told in (

@@ -1,4 +1,4 @@
-"""Coming in and going out: sign in by password, token or one-time link; set-up; sign out."""
+"""Sign-in by password, API token or one-time link; initial setup; sign-out."""
 
 from aiohttp import web
 
@@ -19,13 +19,12 @@ from croncord.web.query import local_path
 
 
 class Door:
-    """`/login`, `/setup`, `/logout`."""
+    """Handlers for `/login`, `/setup` and `/logout`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of these pages."""
         return [
             web.get("/login", self.login),
             web.post("/login", self.sign_in),
@@ -35,20 +34,20 @@ class Door:
         ]
 
     async def login(self, request: web.Request) -> web.Response:
-        """Show the ways to sign in; a one-time link's page asks before the link is used up."""
+        """Show the sign-in page. A one-time link is used up only after confirmation."""
         if signed_in(request) and "token" not in request.query:
             return see_other(local_path(request.query.get("next", "")))
         return await show_sign_in(self._frame, request)
 
     async def sign_in(self, request: web.Request) -> web.Response:
-        """Begin a session, or say why not. What was meant to be seen or sent comes next."""
+        """Start a session, then continue to the requested page or the interrupted form."""
         post = await form_of(request)
         access, address = self._frame.services.access, auth.address_of(request)
         text = {name: value for name, value in post.items() if isinstance(value, str)}
         carried = carried_in(post, post.items())
         mark = ""
         try:
-            if text.get("meanwhile"):  # in another tab, by the identity provider
+            if text.get("meanwhile"):  # signed in with SSO in another tab
                 caller, cookie = auth.caller(request), auth.cookie_of(request)
             elif text.get("link"):
                 caller, cookie = await access.use_link(text["link"], address)
@@ -82,7 +81,7 @@ class Door:
         return response
 
     async def setup(self, request: web.Request) -> web.Response:
-        """Show the form of the first visit."""
+        """Show the initial setup form."""
         secret = request.query.get("token", "")
         try:
             purpose = self._frame.services.access.link_purpose(secret)
@@ -133,7 +132,7 @@ class Door:
         )
 
     async def sign_out(self, request: web.Request) -> web.Response:
-        """End the session, in this browser or everywhere; without a leader only this browser's."""
+        """End this session or all of the user's. Without a leader, only clear the cookie."""
         post = await form_of(request)
         caller = auth.caller(request)
         note = "You are signed out."

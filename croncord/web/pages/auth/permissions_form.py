@@ -1,7 +1,9 @@
-"""What a user or token may, as text in a form: one line per role and its tags. Pure.
+"""The text format for RBAC grants in forms, one grant per line. No I/O.
 
-operator: team-a, team-b; as deploy; on team=a
-viewer: *
+For example:
+
+- `operator: team-a, team-b; as deploy; on team=a`
+- `viewer: *`
 """
 
 import re
@@ -21,7 +23,7 @@ _LINE = re.compile(
 
 
 def grants_from(text: str) -> list[dict[str, Any]]:
-    """Read the lines. Raises Invalid naming the line that is none."""
+    """Parse grants. Raises Invalid with the number of the invalid line."""
     found = []
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip():
@@ -46,7 +48,7 @@ def grants_from(text: str) -> list[dict[str, Any]]:
 
 
 def grants_text(grants: Iterable[Mapping[str, Any]]) -> str:
-    """Write grants as the form has them."""
+    """Format grants for the form."""
     return "\n".join(map(_line, grants))
 
 
@@ -60,12 +62,12 @@ def _line(grant: Mapping[str, Any]) -> str:
 
 
 def grants_words(holder: Mapping[str, Any]) -> str:
-    """Say what somebody may, in a few words."""
+    """Summarize the permissions of a user or token."""
     grants = [msgspec.convert(grant, Grant).words() for grant in holder["grants"]]
     return "; ".join(grants) or str(holder["role"])
 
 
 def reach_from(post: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the API's fields: grants where there are some, else the role."""
+    """Return the API fields: the grants if there are any, otherwise the role."""
     grants = grants_from(str(post.get("grants", "")))
     return {"grants": grants} if grants else {"role": str(post.get("role", ""))}

@@ -1,8 +1,8 @@
-"""A form whose session had ended: what was typed goes along through signing in, and is sent by hand.
+"""Preserves a form across sign-in after its session expired, for the user to resubmit.
 
-It travels in hidden fields of our own pages only, never in an address or a cookie, and nothing is
-kept on the server. Passwords and other secrets are left out, they are typed again. Such a form never
-comes from another site: `host_check` has refused it before.
+The input travels only in hidden fields of our own pages, never in a URL or cookie, and is not
+stored on the server. Passwords and other secrets are omitted and must be entered again. Such a form
+never comes from another site, because `check_origin` has rejected those.
 """
 
 import asyncio
@@ -22,9 +22,9 @@ CHARACTERS_MAX: Final = 1_500_000
 FIELDS_MAX: Final = 10_000
 FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data")
 SECRET: Final = "secret."  # noqa: S105  # the beginning of names
-"""Fields whose names begin so are left out."""
+"""Fields with this prefix are omitted."""
 LACKS: Final = "lacks"
-"""The field in which a form that is sent again names what was left out."""
+"""The field of a resubmitted form that lists the omitted fields."""
 
 _PATH, _LACKS = "carried_path", "carried_lacks"
 _MARK = "carried."
@@ -35,21 +35,21 @@ _NOT_FOR = ("/login", "/logout", "/setup", "/api/", "/internal/")
 
 
 class Carried(NamedTuple):
-    """A form to be sent again: where to, and its fields in order."""
+    """A form to resubmit: its target path and its fields in order."""
 
     path: str
     fields: tuple[tuple[str, str], ...]
     lacks: tuple[str, ...] = ()
-    """What must be typed or chosen again, by the names of the fields."""
+    """Names of the fields that the user must fill in again."""
 
     def hidden(self) -> list[tuple[str, str]]:
-        """Return the fields by which the sign-in form carries it."""
+        """Return the hidden fields that carry this form in the sign-in form."""
         marked = [(_MARK + name, value) for name, value in self.fields]
         return [(_PATH, self.path), (_LACKS, " ".join(self.lacks)), *marked]
 
 
 async def carried_from(request: web.Request) -> Carried | None:
-    """Return the form that this request sent, None when there is none to carry."""
+    """Return the request's form, or None if there is none or it cannot be preserved."""
     wants_page = not is_refresh(request)
     if request.method != "POST" or request.content_type not in FORMS or not wants_page:
         return None
@@ -62,7 +62,7 @@ async def carried_from(request: web.Request) -> Carried | None:
 
 
 def carried_in(post: Mapping[str, Any], items: Iterable[tuple[str, Any]]) -> Carried | None:
-    """Return the form that a sign-in form carries, None when it carries none."""
+    """Return the form that a sign-in form carries, or None."""
     path = post.get(_PATH)
     if not isinstance(path, str):
         return None
@@ -80,7 +80,7 @@ def _carried(path: str, items: Iterable[tuple[str, Any]]) -> Carried | None:
 
 
 def kept_in_page(items: Iterable[tuple[str, Any]]) -> tuple[list[tuple[str, str]], list[str]]:
-    """Return the fields of a form that a page may hold to send them again, and the names of the others."""
+    """Return the fields that are safe to embed in a page, and the names of the omitted ones."""
     fields: list[tuple[str, str]] = []
     lacks: list[str] = []
     for name, value in items:

@@ -1,4 +1,4 @@
-"""Users, tokens, secrets, limits per label, and one's own sessions."""
+"""The settings page: users, API tokens, secrets, label limits and the user's own account."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import timedelta
@@ -29,22 +29,21 @@ _LASTS: Final = (
     ("365", "1 year"),
 )
 _NAMES_CHARACTERS_MAX: Final = 800
-"""Of each list in a note, once it is quoted: the note travels in a cookie."""
+"""Limit per URL-encoded list in a flash message, which is stored in a cookie."""
 _KEPT: Final = ("name", "role", "grants", "tags", "expires", "limits", "scope")
 Post = Mapping[str, Any]
 Change = Callable[[Caller, Post], Awaitable[str]]
-"""Makes a change of what a form says; returns what to tell."""
+"""Applies a form and returns the flash message."""
 
 
 class SettingsPages:
-    """`/settings` and everything below."""
+    """Handlers for `/settings` and its forms."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._services = frame.services
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of these pages."""
         token = "/settings/tokens/{id}"  # noqa: S105  # a path
         return [
             web.get("/settings", self.show),
@@ -113,10 +112,10 @@ class SettingsPages:
             request, "settings.html", context, status=error.status if error else 200
         )
 
-    # You
+    # Own account
 
     async def change_password(self, request: web.Request) -> web.Response:
-        """Have who is signed in choose another password; this browser stays signed in."""
+        """Change the caller's password. This browser stays signed in."""
         post, caller = await form_of(request), auth.caller(request)
         try:
             fields = _password_change(post)
@@ -133,17 +132,15 @@ class SettingsPages:
     # Users
 
     async def add_user(self, caller: Caller, post: Post) -> str:
-        """Create a user."""
         fields = {"name": _text(post, "name"), "password": str(post.get("password", ""))}
         user = await self._services.people.create_user(caller, fields | reach_from(post))
         return f"User {user['name']} created."
 
     async def show_user(self, request: web.Request) -> web.Response:
-        """Show the form of a user."""
         return await self._user(request, await self._known_user(request))
 
     async def change_user(self, request: web.Request) -> web.Response:
-        """Change a user, or show the form again with what is wrong."""
+        """Update a user, or show the form again with errors."""
         caller, user = auth.caller(request), await self._known_user(request)
         post = await form_of(request)
         typed = {"role": str(post.get("role", "")), "grants": str(post.get("grants", ""))}
@@ -157,7 +154,6 @@ class SettingsPages:
         return see_other("/settings#users", f"User {user['name']} updated.")
 
     async def remove_user(self, caller: Caller, post: Post) -> str:
-        """Remove a user."""
         left = await self._leftovers(caller, f"user:{post['name']}")
         await self._services.people.remove_user(caller, str(post["name"]))
         return f"User {post['name']} removed and signed out.{left}"
@@ -168,12 +164,11 @@ class SettingsPages:
         return "".join(f" {heading}: {_first_names(names)}." for heading, names in groups)
 
     async def sign_out_user(self, caller: Caller, post: Post) -> str:
-        """End a user's sessions."""
         await self._services.people.end_sessions(caller, str(post["name"]))
         return f"User {post['name']} signed out of all sessions."
 
     async def sign_everybody_out(self, request: web.Request) -> web.Response:
-        """End all sessions, also the one of who asks."""
+        """End all sessions, including the caller's."""
         await self._services.people.end_all_sessions(auth.caller(request))
         response = see_other("/login", "All users were signed out, including you.")
         auth.end_session(request, response)
@@ -212,7 +207,7 @@ class SettingsPages:
     # Tokens
 
     async def create_token(self, request: web.Request) -> web.Response:
-        """Create a token and show its secret, this once."""
+        """Create a token and show its secret, once only."""
         post = await form_of(request)
         caller = auth.caller(request)
         try:
@@ -233,14 +228,13 @@ class SettingsPages:
         return at.isoformat()
 
     async def rotate_token(self, request: web.Request) -> web.Response:
-        """Give a token a new secret and show it, this once."""
+        """Rotate a token and show the new secret, once only."""
         token = await self._services.people.rotate_token(
             auth.caller(request), request.match_info["id"]
         )
         return await self._frame.page(request, "token.html", {"token": token, "may": grants_words})
 
     async def revoke_token(self, caller: Caller, post: Post) -> str:
-        """Revoke a token."""
         token = self._services.replica.state.tokens.get(str(post["id"]))
         left = await self._leftovers(caller, f"token:{token.name}") if token else ""
         await self._services.people.revoke_token(caller, str(post["id"]))
@@ -249,7 +243,6 @@ class SettingsPages:
     # Secrets and limits
 
     async def set_secret(self, caller: Caller, post: Post) -> str:
-        """Set a secret or replace it."""
         fields = {
             "value": str(post.get("value", "")).replace("\r\n", "\n"),
             "tags": words_in(_text(post, "tags")),
@@ -260,14 +253,12 @@ class SettingsPages:
         return f"Secret {secret['name']} saved for {whom}. New runs will use this value."
 
     async def delete_secret(self, caller: Caller, post: Post) -> str:
-        """Delete a secret."""
         await self._services.secrets.delete(
             caller, str(post["name"]), force=bool(post.get("force"))
         )
         return f"Secret {post['name']} deleted."
 
     async def set_limits(self, caller: Caller, post: Post) -> str:
-        """Replace the limits per label."""
         limits: dict[str, int] = {}
         for number, line in enumerate(_text(post, "limits").splitlines(), 1):
             label, _, count = line.strip().rpartition(" ")

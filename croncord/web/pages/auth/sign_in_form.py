@@ -1,4 +1,4 @@
-"""The page that asks who somebody is; also in the middle of something."""
+"""Rendering of the sign-in page, which can also interrupt a form submission."""
 
 from collections.abc import Mapping
 
@@ -18,7 +18,7 @@ async def show_sign_in(
     typed: Mapping[str, str] | None = None,
     carried: Carried | None = None,
 ) -> web.Response:
-    """Show the ways to sign in; `carried` is a form that is sent afterwards."""
+    """Show the sign-in page. `carried` is a form to resubmit afterwards."""
     typed = typed or {}
     context = {
         "error": error,

@@ -1,4 +1,4 @@
-"""One action for many jobs: those ticked, or all that a filter finds. Asks first, tells each result."""
+"""Bulk actions on the selected jobs or on all jobs that match a filter."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -25,18 +25,18 @@ Json = dict[str, Any]
 
 
 class Action(NamedTuple):
-    """What can be done to many jobs."""
+    """A bulk action and its texts."""
 
     verb: str
     done: str
-    """After a number of jobs: `3 jobs were paused`."""
+    """Past participle, as in `3 jobs were paused`."""
     warning: str
     do: Callable[[JobService, Caller, Json], Awaitable[object]]
     is_danger: bool = False
 
 
 async def _spread(jobs: JobService, caller: Caller, job: Json) -> object:
-    """Let the job's own hash choose the minute; what cannot be spread is refused by the service."""
+    """Replace the fixed minute of the job's schedules with `H`."""
     schedule = [spread(expr) for expr in schedule_list(job["schedule"])]
     return await jobs.patch(caller, job["id"], {"schedule": schedule}, if_match=job["version"])
 
@@ -79,7 +79,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
 
 
 class Outcome(NamedTuple):
-    """What became of one job."""
+    """The result of a bulk action for one job."""
 
     name: str
     id: str
@@ -87,23 +87,22 @@ class Outcome(NamedTuple):
 
 
 class BulkPages:
-    """`POST /jobs/bulk/{action}`: first asks, then does."""
+    """Handlers for `/jobs/bulk/{action}`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of these pages."""
         names = "|".join(ACTIONS)
         path = f"/jobs/bulk/{{action:{names}}}"
         return [web.post(path, self.show), web.get(path, self.begin)]
 
     async def begin(self, _request: web.Request) -> web.Response:
-        """Lead who loads the page again to the list."""
+        """Redirect a GET request, such as a page reload, to the job list."""
         raise web.HTTPSeeOther("/jobs")
 
     async def show(self, request: web.Request) -> web.Response:
-        """Ask, or do it when the answer came along."""
+        """Ask for confirmation, or run the action if the form confirms it."""
         caller = auth.caller(request)
         caller.require_some_job("run")
         post = await form_of(request)
@@ -142,7 +141,7 @@ class BulkPages:
     async def _chosen(
         self, caller: Caller, search: JobSearch | None, ids: list[str]
     ) -> tuple[list[Json], int]:
-        """Return the jobs, the filter asked anew, and how many it found."""
+        """Return the selected jobs and the total number of matches. A search is run again."""
         jobs = self._frame.services.jobs
         if search is None:
             selected = await jobs.selected(caller, ids)
@@ -181,7 +180,7 @@ def _search_fields(post: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _after(action: str, job: Json) -> str:
-    """Say what a job's schedule becomes, where the action changes it."""
+    """Return the job's new schedule, or empty if the action does not change it."""
     if action != "spread":
         return ""
     return "; ".join(spread(expr) for expr in schedule_list(job["schedule"]))

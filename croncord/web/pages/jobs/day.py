@@ -1,4 +1,4 @@
-"""The next 24 hours, minute by minute: where launches collide, and a click that spreads them."""
+"""Heat map of the next 24 hours, which shows runs scheduled for the same minute."""
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -26,22 +26,20 @@ class Hour(NamedTuple):
     word: str
     launches: int
     busiest: str
-    """The fullest minute, empty when there is none."""
+    """Label of the busiest minute, or empty if the hour has no runs."""
     strip: Markup
 
 
 class DayPage:
-    """`GET /day`."""
+    """Handler for `GET /day`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of this page."""
         return [web.get("/day", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show planned launches from this hour on."""
         ahead = await self._frame.services.timeline.ahead(auth.caller(request))
         hours = hours_of(ahead, self._frame.choices(request).zone)
         collisions = [
@@ -58,7 +56,7 @@ class DayPage:
 
 
 def hours_of(ahead: Mapping[str, Any], zone: str) -> list[Hour]:
-    """Cut the minutes into hours; the fullest minute of all is the darkest."""
+    """Group the minutes into hours, shaded relative to the busiest minute of the day."""
     since = instant(ahead["since"])
     assert since is not None
     minutes: list[int] = ahead["minutes"][: _HOURS * 60]

@@ -1,4 +1,4 @@
-"""One job: how it does, what it will do, its runs, definition and versions; and its buttons."""
+"""The job page: status, upcoming and past runs, definition, versions and actions."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -20,13 +20,12 @@ _SHOWN = 25
 
 
 class JobPage:
-    """`/jobs/{job}` and what can be done there."""
+    """Handlers for `/jobs/{job}` and its actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/jobs/{job}", self.show),
             web.post("/jobs/{job}/pause", self.pause),
@@ -35,7 +34,6 @@ class JobPage:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show the job."""
         caller = auth.caller(request)
         jobs = self._frame.services.jobs
         job = await jobs.get(caller, request.match_info["job"])
@@ -77,21 +75,19 @@ class JobPage:
         return await self._frame.page(request, "job.html", context)
 
     async def pause(self, request: web.Request) -> web.Response:
-        """Pause it and go back."""
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
         return await _back(
             request, job, f"Job {job['name']} paused. Its scheduled runs will be skipped."
         )
 
     async def resume(self, request: web.Request) -> web.Response:
-        """Resume it and go back."""
         job = await self._frame.services.jobs.resume(
             auth.caller(request), request.match_info["job"]
         )
         return await _back(request, job, f"Job {job['name']} resumed.")
 
     async def delete(self, request: web.Request) -> web.Response:
-        """Delete it; with the box ticked what runs is killed too."""
+        """Delete the job, and kill its running runs if the form asks for that."""
         post = await form_of(request)
         ref = request.match_info["job"]
         await self._frame.services.jobs.delete(
@@ -101,7 +97,7 @@ class JobPage:
 
 
 def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:
-    """Return a cell of the strip: a run leads to its page, a tick that did not run to the reason."""
+    """Return a cell of the history strip. A skipped or missed run links to its explanation."""
     cell = charts.cell(row, title, place)
     if row["state"] not in {"skipped", "missed"}:
         return cell
@@ -115,7 +111,7 @@ async def _back(request: web.Request, job: Mapping[str, Any], note: str) -> web.
 
 
 def target_words(target: Mapping[str, Any]) -> str:
-    """Say where a job may run."""
+    """Describe the nodes on which a job may run."""
     labels = ", ".join(f"{name}={value}" for name, value in target["labels"].items())
     where = ", ".join(target["nodes"]) or ("any node" if not labels else "nodes")
     if labels:

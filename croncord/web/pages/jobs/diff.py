@@ -1,4 +1,4 @@
-"""Two definitions of a job side by side: which fields differ, and the lines of the script. Pure."""
+"""Compares two job definitions: changed fields and a script diff. Pure functions."""
 
 import difflib
 from collections.abc import Iterator, Mapping
@@ -12,7 +12,7 @@ _CONTEXT: Final = 3
 
 
 class Change(NamedTuple):
-    """A field that differs, as text; empty for none."""
+    """A changed field with its values as text; empty means unset."""
 
     field: str
     before: str
@@ -20,14 +20,14 @@ class Change(NamedTuple):
 
 
 class DiffLine(NamedTuple):
-    """A line of the script; a `gap` stands for lines that are the same in both."""
+    """A line of the script diff. A `gap` replaces unchanged lines."""
 
     kind: Literal["same", "del", "add", "gap"]
     text: str
 
 
 class Comparison(NamedTuple):
-    """What differs between two definitions."""
+    """The differences between two definitions."""
 
     changes: list[Change]
     """Fields other than the script."""
@@ -35,12 +35,11 @@ class Comparison(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        """Whether both are the same."""
         return not self.changes and not self.script
 
 
 def compare(before: Mapping[str, Any], after: Mapping[str, Any]) -> Comparison:
-    """Compare two definitions; only fields that both have count. Newer ones are left out while unset."""
+    """Compare the fields that both definitions have. Omitted fields count as their defaults."""
     old, new = _USUAL | dict(_flat(before)), _USUAL | dict(_flat(after))
     changes = [
         Change(name, old[name], new[name])
@@ -51,7 +50,7 @@ def compare(before: Mapping[str, Any], after: Mapping[str, Any]) -> Comparison:
 
 
 def script_lines(before: str, after: str) -> list[DiffLine]:
-    """Return the lines that differ with three around them; empty when nothing does."""
+    """Return the changed lines with three lines of context; empty if there are none."""
     found: list[DiffLine] = []
     diff = difflib.unified_diff(before.splitlines(), after.splitlines(), n=_CONTEXT, lineterm="")
     for line in list(diff)[2:]:
@@ -90,7 +89,7 @@ def _text(value: Any) -> str:
 
 
 def _entry(value: Any) -> str:
-    """Return an entry of a list in one line, without what it leaves empty."""
+    """Format a list item on one line, omitting its empty fields."""
     if not isinstance(value, Mapping):
         return _text(value)
     told = {name: _text(inner).replace("\n", "|") for name, inner in value.items() if inner}

@@ -1,4 +1,4 @@
-"""How long runs take: what is usual, and the chart below a job's strip of runs. Pure."""
+"""Run duration statistics, and the chart below a job's run strip. Pure functions."""
 
 from collections.abc import Callable, Sequence
 from statistics import median, quantiles
@@ -11,22 +11,21 @@ _ENOUGH = 3
 
 
 class Usual(NamedTuple):
-    """How long runs of a job take, in seconds."""
+    """A job's typical run duration in seconds."""
 
     median: float
     p95: float
-    """95 % take no longer."""
 
     @property
     def words(self) -> str:
-        """Say the median."""
+        """The formatted median."""
         return duration(self.median)
 
 
 def usual(rows: Sequence[Row]) -> Usual | None:
-    """Return what is usual for the runs that succeeded; None for fewer than three.
+    """Return the typical duration of successful runs; None if there are fewer than three.
 
-    Of one that was lost and closed by hand nobody knows how long it took.
+    Lost runs that were resolved manually have no duration and are ignored.
     """
     good = [
         row["duration_ms"] / 1000
@@ -45,7 +44,7 @@ class Bar(NamedTuple):
 
     x: float
     height: float
-    """Of 100."""
+    """In percent."""
     clipped: bool
     state: str
     label: str
@@ -53,7 +52,7 @@ class Bar(NamedTuple):
 
 
 class DurationChart(NamedTuple):
-    """What the template needs to draw the chart: bars, and two lines at heights of 100."""
+    """Template data for the chart: bars, and median and p95 lines at heights in percent."""
 
     bars: tuple[Bar, ...]
     median_at: float
@@ -67,10 +66,11 @@ class DurationChart(NamedTuple):
 def durations(
     rows: Sequence[Row], *, title: Callable[[Row], str], places: int
 ) -> DurationChart | None:
-    """Lay out bars of how long runs took, from zero; None with fewer than three.
+    """Lay out a zero-based bar chart of run durations; None with fewer than three runs.
 
-    `rows` come newest first. Each bar is below its run in a strip of so many `places`. A bar beyond
-    twice the 95th percentile is clipped and marked, so that one outlier does not flatten all others.
+    `rows` are newest first. Each bar is below its run in a strip with `places` cells. A bar beyond
+    twice the 95th percentile is clipped and marked, so that one outlier does not flatten all
+    others.
     """
     timed = [
         (places - 1 - index, row, row["duration_ms"] / 1000)

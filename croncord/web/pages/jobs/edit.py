@@ -1,4 +1,4 @@
-"""Create and edit a job: one form, a live preview, and nothing typed is ever lost."""
+"""The job editor: one form with a live preview. Errors never discard the input."""
 
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -50,7 +50,7 @@ PRESETS = (
     ("Manual only", "@manual"),
 )
 CROWD = 30
-"""From so many launches in one minute on, the preview advises to spread them."""
+"""Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
 _DEFAULTS = typed_from_job(
     {**spec_json(JobSpec(name="-", script="")), "name": "", "version": ""}
@@ -65,33 +65,32 @@ _PRESET_DROPPED = (
 
 
 class Trouble(NamedTuple):
-    """Why a form comes back, in one sentence, and what to do."""
+    """The error shown above a form that is displayed again."""
 
     status: int
     title: str
     message: str
     retry: bool = False
     version: int | None = None
-    """Set when somebody saved meanwhile: theirs."""
+    """The current version, if another user saved the job in the meantime."""
     theirs: Comparison | None = None
-    """How theirs and what was typed differ."""
+    """Differences between the current version and the form."""
 
 
 class Crowd(NamedTuple):
-    """Many launches in one minute, and the expression that would choose another."""
+    """The number of runs in a busy minute, and a schedule that picks another minute."""
 
     planned: int
     expr: str
 
 
 class JobEditor:
-    """`/jobs/new`, `/jobs/{job}/edit`, and what the form asks while it is filled in."""
+    """Handlers for `/jobs/new`, `/jobs/{job}/edit` and the form's live checks."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/jobs/new", self.new),
             web.post("/jobs/new", self.create),
@@ -128,7 +127,7 @@ class JobEditor:
         return await self._form(request, typed_from_job(job), ref=request.match_info["job"])
 
     async def create(self, request: web.Request) -> web.Response:
-        """Create the job, or show the form again with what is wrong."""
+        """Create the job, or show the form again with errors."""
         caller = auth.caller(request)
         typed = await read_form(request)
         fields = fields_from(typed)
@@ -157,7 +156,7 @@ class JobEditor:
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 
     async def save(self, request: web.Request) -> web.Response:
-        """Replace the job by what the form says, on top of the version it was opened with."""
+        """Replace the job, unless it has changed since the form was opened."""
         caller = auth.caller(request)
         ref = request.match_info["job"]
         typed = await read_form(request)
@@ -177,7 +176,7 @@ class JobEditor:
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 
     async def review(self, request: web.Request) -> web.Response:
-        """Show what saving would change; everything typed goes along in the page."""
+        """Show what saving would change. The page carries the form input along."""
         caller, ref = auth.caller(request), request.match_info["job"]
         caller.require_some_job("edit")
         typed = await read_form(request)
@@ -204,24 +203,24 @@ class JobEditor:
         return await self._frame.page(request, "review.html", context)
 
     async def back(self, request: web.Request) -> web.Response:
-        """Show the form again as it was filled in."""
+        """Return from the review to the filled-in form."""
         auth.caller(request).require_some_job("edit")
         typed = await read_form(request)
         fields_from(typed)
         return await self._form(request, typed, ref=request.match_info["job"])
 
     async def begin_again(self, request: web.Request) -> web.Response:
-        """Lead who loads a step again to the form; the browser's draft has what was typed."""
+        """Redirect a reloaded step to the form. The browser's draft restores the input."""
         return see_other(f"/jobs/{quote(request.match_info['job'], safe='')}/edit")
 
     async def preview(self, request: web.Request) -> web.Response:
-        """Show when and where the job would run: the fragment beside the form."""
+        """Render the fragment that previews when and where the job would run."""
         typed = typed_from_post(request.query.items())
         context = await self._preview(auth.caller(request), typed)
         return self._frame.fragment(request, "preview.html", context)
 
     async def check(self, request: web.Request) -> web.Response:
-        """Check the whole form without saving; without scripts this shows the form again."""
+        """Validate the form without saving. Without JavaScript, show the form again."""
         caller = auth.caller(request)
         typed = await read_form(request)
         ref = request.query.get("job", "")
@@ -243,7 +242,7 @@ class JobEditor:
         return await self._form(request, typed, ref=ref, verdict=verdict)
 
     async def try_out(self, request: web.Request) -> web.Response:
-        """Run the script once without saving; without scripts this shows the form again beside the run."""
+        """Start a test run without saving. Without JavaScript, show the form with the run."""
         caller = auth.caller(request)
         typed = await read_form(request)
         ref = request.query.get("job", "")
@@ -266,7 +265,7 @@ class JobEditor:
         return await self._form(request, typed, ref=ref, trouble=trouble, trial=trial)
 
     async def _refuse_problems(self, caller: Caller, typed: Typed, fields: dict[str, Any]) -> None:
-        """Raise with what the form could not read and what the service finds wrong, all at once."""
+        """If the form has parse errors, raise Invalid with them and all validation errors."""
         if typed.problems:
             verdict = await self._frame.services.jobs.validate(caller, fields)
             found = [FieldError(e["field"], e["message"]) for e in verdict["errors"]]
@@ -382,7 +381,7 @@ class JobEditor:
         return list(verdict["warnings"])
 
     async def _crowd(self, caller: Caller, answers: list[dict[str, Any]]) -> Crowd | None:
-        """Return how many launches share the first minute, when they are many and could be spread."""
+        """Suggest spreading if the job's next run falls in a busy minute."""
         expr = answers[0]["expr"] if len(answers) == 1 else ""
         first = instant(answers[0]["times"][0]) if expr and answers[0]["times"] else None
         if first is None or spread(expr) == expr:
@@ -395,7 +394,7 @@ class JobEditor:
 
 
 async def read_form(request: web.Request) -> Typed:
-    """Read the form; a chosen file wins over the text box. Raises TooLarge."""
+    """Read the form. An uploaded script overrides the text box. Raises TooLarge."""
     post = await form_of(request)
     typed = typed_from_post((k, v) for k, v in post.items() if isinstance(v, str))
     upload = post.get("script_file")

@@ -1,7 +1,7 @@
-"""The job form and the API's fields: what was typed ↔ what is sent. Pure.
+"""Conversion between the job form and the API's job fields. No I/O.
 
-The form's names are the API's; nested ones have dots. Everything typed is kept as text, also when
-it is wrong, so that the page can be shown again with nothing lost.
+Form fields have the API's names, with dots for nested fields. All input is kept as text, even if
+invalid, so that the form can be shown again without loss.
 """
 
 import codecs
@@ -24,7 +24,7 @@ TIMES = fields_of_kind(Kind.TIME)
 TICKS = fields_of_kind(Kind.TICK)
 LISTS = fields_of_kind(Kind.LIST)
 BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
-"""Lists with a box for each entry; a browser sends nothing when none is ticked."""
+"""Lists with one checkbox per entry. A browser sends nothing if none is checked."""
 PAIRS = fields_of_kind(Kind.PAIRS)
 MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
 NAMES = frozenset(field.name for field in FIELDS) | {"version", "preset"}
@@ -47,18 +47,16 @@ _CONDITIONS = ("success", "failure", "always")
 
 @dataclass
 class Typed:
-    """What the form holds: text by name, what could not be read, and remarks."""
+    """The form's content: text by field name, parse errors and notes for the user."""
 
     values: dict[str, str] = field(default_factory=dict)
     problems: list[FieldError] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     def get(self, name: str, default: str = "") -> str:
-        """Return the text of a field."""
         return self.values.get(name, default)
 
     def ticked(self, name: str) -> bool:
-        """Whether a box is ticked."""
         return bool(self.values.get(name))
 
     def chosen(self, name: str) -> list[str]:
@@ -67,7 +65,7 @@ class Typed:
 
 
 def typed_from_job(job: Mapping[str, Any]) -> Typed:
-    """Fill the form from a job as the API gives it."""
+    """Fill the form from a job in API format."""
     values: dict[str, str] = {}
     for name in (*TEXTS, *SPANS, *NUMBERS, *TIMES):
         value = value_of(job, name)
@@ -89,13 +87,13 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
 
 
 def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
-    """Take what a browser sent, without judging it. Several boxes of one name become one list."""
+    """Collect the submitted fields without validation. Checkboxes of one name form a list."""
     values: dict[str, str] = {}
     for name, value in pairs:
         if name in NAMES or parameter_rows.is_field(name):
             text = value if name in {"script", "environment"} else value.strip()
             values[name] = f"{values[name]}, {text}" if name in values and text else text
-    # Browsers send every line break of a text box as CRLF; nobody typed those.
+    # Browsers send every line break in a text area as CRLF.
     for name in ("script", "schedule", "environment", "target.labels", "description", "after"):
         if name in values:
             values[name] = values[name].replace("\r\n", "\n")
@@ -103,7 +101,7 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
 
 
 def take_file(typed: Typed, data: bytes, filename: str) -> None:
-    """Put an uploaded script into the form; what is wrong with it becomes a problem or a note."""
+    """Load an uploaded script into the form, recording errors and conversions in `typed`."""
     try:
         text = decode_text(data, filename)
     except Invalid as error:
@@ -125,7 +123,7 @@ def take_file(typed: Typed, data: bytes, filename: str) -> None:
 
 
 def fields_from(typed: Typed) -> dict[str, Any]:
-    """Return the API's fields; what cannot be read is added to `typed.problems` and left out."""
+    """Return the API fields. Unparsable ones are omitted and added to `typed.problems`."""
     fields: dict[str, Any] = {}
     get = typed.values
     for name in TEXTS:
@@ -148,7 +146,7 @@ def fields_from(typed: Typed) -> dict[str, Any]:
 
 
 def errors_by_field(errors: Sequence[FieldError]) -> dict[str, list[str]]:
-    """Sort errors to the fields in the form's order; those of no field are under an empty name."""
+    """Group errors by field, in form order. Errors without a field are under `""`."""
     sorted_errors: dict[str, list[str]] = {name: [] for name in _ORDER}
     for error in errors:
         name, message = error.field, error.message
@@ -162,7 +160,7 @@ def errors_by_field(errors: Sequence[FieldError]) -> dict[str, list[str]]:
 
 
 def _scalar(typed: Typed, fields: dict[str, Any], name: str, text: str) -> None:
-    """Put a number, a length of time or an instant; an empty one is none, or the default."""
+    """Set a number, duration or time. An empty value means null or the default."""
     if not text:
         if name in MAY_BE_NONE:
             _put(fields, name, None)
@@ -186,7 +184,7 @@ def _read(name: str, text: str) -> int | float | str:
 
 
 def _pairs(typed: Typed, fields: dict[str, Any], name: str) -> None:
-    """Put KEY=VALUE entries: labels in one text, variables one per line."""
+    """Set KEY=VALUE entries: labels from one text, variables from one line each."""
     try:
         found = pairs_in(typed.get(name)) if name != "environment" else _variables(typed.get(name))
         _put(fields, name, found)
@@ -218,12 +216,12 @@ def _lists(typed: Typed, fields: dict[str, Any]) -> None:
 
 
 def listed(text: str) -> str:
-    """Write an entry of a list as the form reads it."""
+    """Quote a list entry so that the form can parse it again."""
     return quoted(text, ",")
 
 
 def _after_line(job: str, on: str) -> str:
-    """Write a job after whose runs this one runs: `extract`, or `extract on failure`."""
+    """Format a dependency: `extract`, or `extract on failure`."""
     return job if on == "success" and _dependency(job)["job"] == job else f"{job} on {on}"
 
 
@@ -239,7 +237,7 @@ def _dependency(line: str) -> dict[str, str]:
 
 
 def laid_over(job: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Lay the form's fields over a job, so that what the form does not know stays as it was."""
+    """Merge the form's fields into a job, keeping the fields that the form does not have."""
     merged = {name: value for name, value in job.items() if name not in READ_ONLY}
     for name, value in fields.items():
         old = merged.get(name)

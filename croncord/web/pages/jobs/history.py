@@ -1,4 +1,4 @@
-"""The rows of a job's history strip: one per due time, with the worst result of its nodes."""
+"""A job's history strip: one entry per scheduled time, with the worst result of its nodes."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -11,7 +11,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
 
 _RUNS_MAX = 600
-"""The most runs that are read for one strip. A job on many nodes gets a shorter strip."""
+"""Limit for the runs read for one strip. A job on many nodes gets a shorter strip."""
 
 
 async def history(

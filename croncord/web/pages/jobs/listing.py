@@ -1,4 +1,4 @@
-"""The list of jobs: search, filter by state, a strip of the last runs, run and pause from the row."""
+"""The job list: search, state filters, history strips, and run and pause buttons."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -33,17 +33,16 @@ _TERMS_MAX = 8
 
 
 class JobList:
-    """`GET /jobs`."""
+    """Handler for `GET /jobs`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [web.get("/jobs", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show a hundred jobs; the live filter asks for the same page and takes the list out."""
+        """Show a page of jobs. The live filter requests the same page and extracts the list."""
         caller = auth.caller(request)
         search, typed = job_search(request.query.items()), search_box(request.query)
         sort = request.query.get("sort", "name")
@@ -92,7 +91,7 @@ class JobList:
         return await self._frame.page(request, "jobs.html", context)
 
     async def _without(self, caller: Caller, search: JobSearch) -> list[tuple[str, str, int]]:
-        """Return each term of a search that found nothing, the rest, and how many jobs that finds."""
+        """Return each search term, the search without it, and the number of matches then."""
         found = []
         for term, rest in search.terms()[:_TERMS_MAX]:
             fields = parse_search(rest).arguments()
@@ -108,7 +107,7 @@ def _row(
     caller: Caller,
     choices: Choices,
 ) -> Json:
-    """Return a job with all that its row shows: calls from a template are slow."""
+    """Add the values that a job's row shows, because calls from a template are slow."""
     return job | {
         "at": job_path(job["name"], job["id"]),
         "zone": choices.zone_for(job["timezone"]),

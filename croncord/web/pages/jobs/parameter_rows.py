@@ -1,4 +1,4 @@
-"""The parameters of a job in its form: a row of fields for each, `parameters.0.name` and so on. Pure."""
+"""The parameter rows of the job form, with field names such as `parameters.0.name`. No I/O."""
 
 import re
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from croncord.text.parsing import pairs_in, quoted, words_in
 
 ROWS_MAX: Final = 30
 SPARE: Final = 3
-"""So many more can be declared before the form is saved."""
+"""Number of empty rows offered for new parameters."""
 KINDS: Final = (
     ("text", "Text"),
     ("number", "Number"),
@@ -26,12 +26,12 @@ _FIELD: Final = re.compile(
 
 
 def is_field(name: str) -> bool:
-    """Whether the form has a field of that name in one of its rows."""
+    """Return whether a form field belongs to a parameter row."""
     return bool(_FIELD.fullmatch(name))
 
 
 def typed_rows(parameters: list[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the rows of a job's parameters as they would be typed."""
+    """Convert a job's parameters to form fields."""
     values: dict[str, str] = {}
     for number, parameter in enumerate(parameters):
         row = {name: parameter[name] for name in (*_TEXTS, "kind")}
@@ -46,7 +46,7 @@ def typed_rows(parameters: list[Mapping[str, Any]]) -> dict[str, str]:
 
 
 def read_rows(values: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Return the parameters that the rows declare; one in which nothing was typed declares none."""
+    """Convert form fields to parameters, skipping empty and removed rows."""
     found = []
     for number in range(ROWS_MAX):
         row = {name: values.get(f"parameters.{number}.{name}", "") for name in _ROW}
@@ -65,7 +65,7 @@ def read_rows(values: Mapping[str, str]) -> list[dict[str, Any]]:
 
 
 def _pairs(text: str) -> dict[str, str]:
-    """Return values by schedule; what is none is no schedule of the job either, and is told as that."""
+    """Parse values by schedule. Invalid text is later reported as an unknown schedule."""
     try:
         return pairs_in(text) if text.strip() else {}
     except ValueError:
@@ -73,6 +73,6 @@ def _pairs(text: str) -> dict[str, str]:
 
 
 def row_count(values: Mapping[str, str]) -> int:
-    """Return how many rows are filled in, up to the last one."""
+    """Return the number of rows up to and including the last filled one."""
     used = (n for n in range(ROWS_MAX) if any(values.get(f"parameters.{n}.{it}") for it in _TEXTS))
     return max(used, default=-1) + 1

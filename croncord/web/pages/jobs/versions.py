@@ -1,4 +1,4 @@
-"""An earlier version of a job: how it differs from the current one, and back to it."""
+"""The job version page: compare an earlier version with the current one, and restore it."""
 
 from aiohttp import web
 
@@ -11,18 +11,17 @@ from croncord.web.query import job_path
 
 
 class VersionPage:
-    """`/jobs/{job}/versions/{version}` and its button."""
+    """Handlers for `/jobs/{job}/versions/{version}` and its restore action."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         path = r"/jobs/{job}/versions/{version:\d{1,9}}"
         return [web.get(path, self.show), web.post(f"{path}/restore", self.restore)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show what going back to the version would change."""
+        """Show what restoring the version would change."""
         caller, ref = auth.caller(request), request.match_info["job"]
         number = int(request.match_info["version"])
         job = await self._frame.services.jobs.get(caller, ref)

@@ -1,4 +1,4 @@
-"""Why a job did or did not run at some time, and what stands between it and its next run."""
+"""The page that explains why a job did or did not run, and what blocks its next run."""
 
 from datetime import datetime
 from typing import Any
@@ -13,17 +13,16 @@ from croncord.web.pages.frame import Frame
 
 
 class WhyPage:
-    """`GET /jobs/{job}/why?at=`."""
+    """Handler for `GET /jobs/{job}/why?at=`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of this page."""
         return [web.get("/jobs/{job}/why", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Tell about the tick nearest to `at`, which may be a time on the clock of the job's zone."""
+        """Explain the scheduled time nearest to `at`, which may be in the job's time zone."""
         caller, at = auth.caller(request), request.query.get("at", "").strip()
         services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
@@ -48,5 +47,5 @@ class WhyPage:
 
 
 def _wall(at: datetime, zone: str) -> str:
-    """Write a time as a field for a time on the job's clock takes it."""
+    """Format a time in `zone` for a `datetime-local` input."""
     return f"{at.astimezone(zone_info(zone)):%Y-%m-%dT%H:%M:%S}"

@@ -1,4 +1,4 @@
-"""One run: its steps and times, how it ended, its output while it is written, and its buttons."""
+"""The run page: timeline, result, live logs and actions."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
@@ -23,23 +23,22 @@ _SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})
 
 
 class Step(NamedTuple):
-    """Something that happened to the run, or is expected to."""
+    """A past or expected event in the run's timeline."""
 
     word: str
     at: str | None
-    """None for what has not happened yet."""
+    """None if the event has not happened yet."""
     remark: str
     tone: str
 
 
 class RunPage:
-    """`/runs/{run}` and what can be done there."""
+    """Handlers for `/runs/{run}` and its actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [
             web.get("/runs/{run}", self.show),
             web.post("/runs/{run}/kill", self.kill),
@@ -49,11 +48,11 @@ class RunPage:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show the run; `?attempt=` an earlier one's output, `?first=` and `?find=` a part of it."""
+        """Show the run. `?attempt=`, `?first=` and `?find=` select the logs."""
         caller = auth.caller(request)
         services = self._frame.services
         run = await services.runs.get(caller, request.match_info["run"])
-        # This node's copy is as new as the run above: to ask the leader again would only cost.
+        # After the read above, the local state is current, so skip another request to the leader.
         output = await Output.find(
             services, caller, run["id"], attempt=wanted_attempt(request), stale=True
         )
@@ -90,25 +89,23 @@ class RunPage:
         return await self._frame.page(request, "run.html", context)
 
     async def kill(self, request: web.Request) -> web.Response:
-        """Ask for its end; asking twice is harmless."""
+        """Request a kill. Repeating the request is harmless."""
         run = await self._frame.services.runs.kill(auth.caller(request), request.match_info["run"])
         return see_other(f"/runs/{run['id']}")
 
     async def approve(self, request: web.Request) -> web.Response:
-        """Let it start, as the second person."""
         approvals = self._frame.services.approvals
         run = await approvals.approve(auth.caller(request), request.match_info["run"])
         return see_other(f"/runs/{run['id']}", "Run approved.")
 
     async def refuse(self, request: web.Request) -> web.Response:
-        """End it, as the second person."""
         approvals, form = self._frame.services.approvals, await form_of(request)
         note = str(form.get("note", "")).strip()
         run = await approvals.refuse(auth.caller(request), request.match_info["run"], note)
         return see_other(f"/runs/{run['id']}", "Run rejected.")
 
     async def rerun(self, request: web.Request) -> web.Response:
-        """Run its job again and go to the new run; ask, if the job wants other values by now."""
+        """Rerun the job, or open the run form if the old parameters are no longer valid."""
         caller, runs = auth.caller(request), self._frame.services.runs
         try:
             run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])
@@ -121,7 +118,7 @@ class RunPage:
     async def _files(
         self, request: web.Request, run: Mapping[str, Any], attempt: int
     ) -> dict[str, Any] | None:
-        """Return what an attempt left, None for nothing."""
+        """Return an attempt's artifacts, or None if it has none."""
         ended = next((each for each in run["attempts"] if each["number"] == attempt), run)
         if not (ended["files"]["count"] or ended["files"]["left_out"]):
             return None
@@ -134,7 +131,7 @@ class RunPage:
             return {"told": ended["files"], "trouble": error.message}
 
     async def _job(self, request: web.Request, run: Mapping[str, Any]) -> dict[str, Any] | None:
-        """Return the run's job, None when it was deleted."""
+        """Return the run's job, or None if it was deleted."""
         try:
             return await self._frame.services.jobs.get(
                 auth.caller(request), run["job_id"], stale=True
@@ -144,7 +141,7 @@ class RunPage:
 
 
 def steps(run: Mapping[str, Any], *, with_scheduler: bool = False) -> Iterator[Step]:
-    """Yield the steps of a run's way, each with what it took since the one before."""
+    """Yield the events of a run's timeline, each with the time since the previous one."""
     is_open = run["state"] in OPEN_STATES
     past = [("Scheduled", run["due_at"])]
     past += [
@@ -184,7 +181,7 @@ def steps(run: Mapping[str, Any], *, with_scheduler: bool = False) -> Iterator[S
 
 
 def kill_steps(run: Mapping[str, Any]) -> Iterator[Step]:
-    """Yield how far a kill got: asked, told to the processes, gone for certain."""
+    """Yield the progress of a kill: requested, signal sent, stop confirmed."""
     kill = run["kill"]
     if not kill:
         return

@@ -1,4 +1,4 @@
-"""The launch ledger as a list, newest first."""
+"""The run history page."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -31,17 +31,15 @@ _WORDS: dict[str, dict[str, str]] = {
 
 
 class RunList:
-    """`GET /runs`."""
+    """Handler for `GET /runs`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [web.get("/runs", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show a hundred runs."""
         caller = auth.caller(request)
         filters: dict[str, Any] = {name: request.query.get(name, "") for name in ("job", "skipped")}
         filters |= {name: values_of(request.query.getall(name, ())) for name in RUN_FILTERS}
@@ -82,7 +80,7 @@ class RunList:
 
 
 def _skipped(filters: Mapping[str, Any]) -> Skipped:
-    """Return which skipped ticks are shown: those of paused jobs to who asks for them or for a job."""
+    """Choose which skipped runs to show. Those of paused jobs appear only if filtered for."""
     if filters["skipped"] == "none":
         return "none"
     is_asked_for = any(filters[name] for name in ("skipped", "job", "state", "reason"))

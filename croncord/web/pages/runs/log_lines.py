@@ -1,10 +1,10 @@
-"""Chunks of output as lines of HTML, resumable after any line. Pure.
+"""Splits log chunks into HTML lines, resumable after any line. No I/O.
 
-The chunks of both streams come mixed and end anywhere. A place in the output is a text such as
-`4096-o17-e80`: read from offset 4096, and of what follows leave out the first 17 bytes of stdout
-and the first 80 of stderr, which were told as lines. How the store groups bytes into chunks may
-differ from one reading to the next; counting by stream from a chunk's beginning does not mind.
-`-n12` at its end says that twelve lines were told before it, so that the numbers go on.
+Chunks of both streams are interleaved and can end anywhere. A position (`place`) such as
+`4096-o17-e80` means: read from offset 4096, then skip the first 17 bytes of stdout and the first 80
+of stderr, which were already emitted. Counting per stream from the start of a chunk works even if
+the store groups the bytes differently on the next read. A suffix `-n12` means that 12 lines precede
+the position, so that line numbers continue.
 """
 
 import re
@@ -16,9 +16,9 @@ from croncord.protocol.ports import LogChunk
 from croncord.text.ansi import line_html, plain_text
 
 LINE_BYTES_MAX: Final = 8192
-"""A longer line is cut into several, so that binary output cannot stop the page."""
+"""Longer lines are split, so that binary logs cannot freeze the page."""
 HELD_CHUNKS_MAX: Final = 4096
-"""While one stream leaves a line unfinished for so many chunks, it is told as it is."""
+"""An unterminated line is emitted as it is after this many chunks."""
 
 _PLACE = re.compile(r"(\d{1,18})((?:-[oey]\d{1,18})*)(?:-n(\d{1,12}))?")
 _LETTERS: Final = {"o": "stdout", "e": "stderr", "y": "system"}
@@ -28,32 +28,32 @@ _PROGRESS = re.compile(rf"::progress\s+{_PERCENT}\s*%?|\s*{_PERCENT}\s?%\s*", re
 
 
 class Line(NamedTuple):
-    """One line of output, made into HTML only when it is shown."""
+    """One log line, converted to HTML only when it is shown."""
 
     number: int
-    """From 1; 0 when nobody counted the lines before."""
+    """1-based, or 0 if the preceding lines were not counted."""
     stream: str
     data: bytes
     after: str = ""
-    """How long after the start it was written, `1:02.5`; empty when that was with the line before."""
+    """Time since the start, such as `1:02.5`. Empty if equal to that of the previous line."""
 
     def html(self, *, is_hit: bool = False) -> str:
-        """Return it with its number as a link, and marked if it is what somebody looks for."""
+        """Return the line as HTML with a linked line number, highlighted if `is_hit`."""
         return _wrapped(self, is_hit=is_hit)
 
     @property
     def size(self) -> int:
-        """How many bytes of its stream it is; a line that was cut has no end of its own."""
+        """Number of bytes in the stream, including the newline unless the line was split."""
         return len(self.data) + (len(self.data) < LINE_BYTES_MAX)
 
     @property
     def text(self) -> str:
-        """What a person reads, without colours."""
+        """The text without color codes."""
         return plain_text(self.data)
 
     @property
     def progress(self) -> int | None:
-        """The percentage, if the line says nothing else: `::progress 40`, or `40%`."""
+        """The percentage, if the line is only `::progress 40` or `40%`."""
         if len(self.data) > 40:
             return None
         match = _PROGRESS.fullmatch(self.text)
@@ -61,7 +61,7 @@ class Line(NamedTuple):
 
 
 class _Held(NamedTuple):
-    """A chunk that holds bytes not yet told as lines, or stands after one that does."""
+    """A chunk that has bytes not yet emitted as lines, or that follows such a chunk."""
 
     offset: int
     stream: str
@@ -69,15 +69,15 @@ class _Held(NamedTuple):
 
 
 class OutputLines:
-    """Takes chunks, gives finished lines."""
+    """Incremental splitter of log chunks into lines."""
 
     def __init__(self, place: str = "0") -> None:
-        """Begin at a place that was given earlier; anything else means the beginning."""
+        """Resume at an earlier `place`. An invalid value means the start."""
         match = _PLACE.fullmatch(place)
         self.offset = int(match[1]) if match else 0
-        """Where to begin reading."""
+        """Offset from which to read."""
         self.count = 0 if self.offset == 0 and not (match and match[2]) else None
-        """How many lines were told since the beginning, None if that is not known."""
+        """Number of lines emitted since the start of the logs, or None if unknown."""
         if match and match[3]:
             self.count = int(match[3])
         told = re.findall(r"([oey])(\d+)", match[2]) if match else []
@@ -93,20 +93,20 @@ class OutputLines:
 
     @property
     def place(self) -> str:
-        """Where to go on later, so that no line is lost or told twice."""
+        """Position from which to resume without losing or repeating a line."""
         counts = [f"-{letter}{self._told[name]}" for letter, name in _LETTERS.items()]
         told = "".join(c for c in counts if not c.endswith(("o0", "e0", "y0")))
         return f"{self.offset}{told}" + (f"-n{self.count}" if self.count else "")
 
     def feed(self, chunk: LogChunk) -> None:
-        """Take a chunk; `take` must have emptied the one before."""
+        """Add a chunk. `take` must have consumed the previous one."""
         skip = min(self._skip[chunk.stream], len(chunk.data))
         self._skip[chunk.stream] -= skip
         self._held.append(_Held(chunk.offset, chunk.stream, len(chunk.data)))
         self._chunk, self._used = chunk, skip
 
     def take(self, limit: int) -> list[Line]:
-        """Return at most that many finished lines; fewer when the chunk is used up."""
+        """Return up to `limit` complete lines, fewer if the chunk is consumed."""
         chunk = self._chunk
         lines: list[Line] = []
         while chunk is not None and len(lines) < limit:
@@ -118,7 +118,7 @@ class OutputLines:
         return lines
 
     def _line(self, chunk: LogChunk) -> Line | None:
-        """Cut the next line off the chunk; None when no line ends in it any more."""
+        """Return the next line of the chunk, or None if no more lines end in it."""
         name, data = chunk.stream, chunk.data
         rest = self._rest.get(name, b"")
         stop = self._used + LINE_BYTES_MAX - len(rest)
@@ -158,12 +158,12 @@ class OutputLines:
         self.offset = self._held[0].offset if self._held else chunk.next_offset
 
     def unfinished(self) -> list[Line]:
-        """Return the lines that have not ended yet, as they are now."""
+        """Return the unterminated lines as they are now."""
         return [Line(0, name, rest) for name, rest in self._rest.items()]
 
 
 def run_clock(milliseconds: int) -> str:
-    """Write the time since a run's start to the tenth of a second: `0:07.2`, `1:02:03.4`."""
+    """Format the time since a run's start to a tenth of a second: `0:07.2`, `1:02:03.4`."""
     minutes, rest = divmod(milliseconds // 100, 600)
     hours, minutes = divmod(minutes, 60)
     clock = f"{hours}:{minutes:02}" if hours else str(minutes)
@@ -171,14 +171,13 @@ def run_clock(milliseconds: int) -> str:
 
 
 def html_of(lines: Iterable[Line]) -> str:
-    """Return lines as HTML."""
     return "".join(line.html() for line in lines)
 
 
 def _wrapped(line: Line, *, is_hit: bool) -> str:
     html, number = line_html(line.data), line.number
     if number:
-        # For the mouse; the address can be typed, and the search leads there by keyboard.
+        # Not in the tab order: keyboard users can reach a line by URL or by search.
         after = f" data-after={line.after}" if line.after else ""
         link = f"<a id=L{number} href=#L{number} tabindex=-1 aria-hidden=true{after}>{number}</a>"
         html = f"{link}{html}"

@@ -1,4 +1,4 @@
-"""A run's output as a stream: finished lines of HTML, after those that the page holds."""
+"""Live logs for the run page, streamed as HTML lines."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -22,20 +22,20 @@ BURST_CHUNKS: Final = 64
 
 
 class OutputStream:
-    """`GET /runs/{run}/output`: server-sent events with lines as HTML."""
+    """Handler for `GET /runs/{run}/output`, which sends server-sent events."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the route of the stream."""
         return [web.get("/runs/{run}/output", self.stream)]
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
-        """Send lines until the attempt has ended; a browser that comes back goes on after them.
+        """Stream lines until the attempt ends. A reconnecting browser resumes where it was.
 
-        Events: `lines` with `{lines, count, unfinished, progress}`, and `end` with `{ended}`. With `?once` it
-        closes after what there is now, for browsers that have no connection to spare.
+        Events: `lines` with `{lines, count, unfinished, progress}`, and `end` with `{ended}`. With
+        `?once`, the stream closes after the existing lines, for browsers that have no spare
+        connection.
         """
         output = await Output.find(
             self._frame.services,
@@ -49,7 +49,7 @@ class OutputStream:
 
 
 def wanted_attempt(request: web.Request) -> int | None:
-    """Return the number of the address's `attempt`, None for the last one."""
+    """Return the `attempt` query parameter, or None for the latest attempt."""
     text = request.query.get("attempt", "")
     return int(text) if text.isascii() and text.isdigit() and len(text) < 6 else None
 
@@ -57,7 +57,7 @@ def wanted_attempt(request: web.Request) -> int | None:
 async def _events(
     output: Output, reader: OutputLines, *, follow: bool
 ) -> AsyncGenerator[Event, None]:
-    """Turn chunks into events of at most 500 lines, in bursts ten times a second at most."""
+    """Convert batches of chunks to events of at most 500 lines each."""
     chunks = output.chunks(reader.offset, follow=follow, system=True)
     async with aclosing(_bursts(chunks)) as bursts:
         async for burst in bursts:
@@ -76,7 +76,7 @@ async def _events(
 
 
 def _ended(output: Output) -> str:
-    """Say how the attempt ended."""
+    """Describe the attempt's result."""
     run = output.run
     if output.is_open or run["attempt"] != output.key.attempt:
         return "Finished"
@@ -99,7 +99,7 @@ def _lines(reader: OutputLines, lines: list[Line]) -> Event:
 async def _bursts(
     chunks: AsyncGenerator[LogChunk, None],
 ) -> AsyncGenerator[list[LogChunk], None]:
-    """Gather what comes within a tenth of a second after the first."""
+    """Batch the chunks that arrive within `BURST_SECONDS` of the first."""
     upcoming: asyncio.Task[LogChunk | None] | None = None
     try:
         while True:

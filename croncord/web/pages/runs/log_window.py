@@ -1,4 +1,4 @@
-"""The part of an output that a page holds: its end, the lines around one, or those around a hit."""
+"""The window of log lines that a page shows: the tail, or the lines at a position or match."""
 
 import asyncio
 from collections import Counter, deque
@@ -12,68 +12,68 @@ from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
 WINDOW_LINES: Final = 2000
 HITS_MAX: Final = 10_000
 COUNTED_BYTES_MAX: Final = 16 * 1024 * 1024
-"""A larger output is not read from its beginning to show its end; its lines have no numbers then."""
+"""For larger logs, the tail is read without counting lines, so it has no line numbers."""
 _ABOVE_HIT: Final = 3
 _BRIEF_LINES: Final = 50
 _TAKE: Final = 5000
 
 
 class Wanted(NamedTuple):
-    """What the address asks for."""
+    """The part of the logs that the URL selects."""
 
     first: int = 0
-    """The line to begin with; 0 for the last lines."""
+    """First line to show, or 0 for the tail."""
     find: str = ""
     hit: int = 1
-    """Which of the lines found, from 1."""
+    """Number of the match to show, from 1."""
     at: int = -1
-    """The byte whose line is shown, as `croncord.features.search.service` gives it; -1 for none."""
+    """Byte offset of the line to show, as returned by the log search, or -1."""
     stream: str = ""
-    """The only stream that `at` counts; empty for what the process wrote to both."""
+    """The stream that `at` refers to, or empty for stdout and stderr combined."""
     lines: int = WINDOW_LINES
-    """So many lines at most."""
+    """Maximum number of lines."""
 
 
 class Find(NamedTuple):
-    """What a search found."""
+    """The result of a search in one log."""
 
     hits: int
     is_more: bool
     at: int
-    """Which hit is shown, from 1; 0 when there is none."""
+    """Number of the match that is shown, from 1, or 0 if there is none."""
     line: int
 
 
 class Window(NamedTuple):
-    """Lines of an output, as far as they are known now."""
+    """A range of log lines, rendered as HTML."""
 
     html: str
     unfinished: str
     place: str
-    """Where the stream goes on after these lines."""
+    """Position from which the live stream continues."""
     first: int
-    """Number of the first line shown; 0 when the lines were not counted."""
+    """Number of the first line shown, or 0 if the lines were not counted."""
     last: int
     is_end: bool
-    """Whether nothing comes after these lines."""
+    """Whether these are the last lines."""
     progress: int | None
     trouble: str
-    """Why it cannot be read now; empty when it could."""
+    """Error message if the logs cannot be read, otherwise empty."""
     find: Find | None
 
     @property
     def is_all(self) -> bool:
-        """Whether the whole output is shown."""
+        """Whether the window contains the whole log."""
         return self.is_end and self.first == 1
 
     @property
     def earlier(self) -> int:
-        """The line with which the window before this one begins; 0 when there is none."""
+        """First line of the previous window, or 0 if there is none."""
         return max(1, self.first - WINDOW_LINES) if self.first > 1 else 0
 
 
 def wanted_lines(query: dict[str, str]) -> Wanted:
-    """Read the address: `?first=120`, `?find=error&hit=2`, `?at=4096`; what is no number is ignored."""
+    """Parse `?first=120`, `?find=error&hit=2` or `?at=4096`. Invalid numbers are ignored."""
     first = _number(query.get("first", ""))
     at = _number(query["at"]) if "at" in query else -1
     find, hit = query.get("find", "")[:200], max(1, _number(query.get("hit", "")))
@@ -82,9 +82,9 @@ def wanted_lines(query: dict[str, str]) -> Wanted:
 
 
 async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False) -> Window:
-    """Read what is wanted; a search goes through the whole output.
+    """Read the selected lines. A search scans the whole log.
 
-    Brief: only a few last lines, for a page that has the others already.
+    With `is_brief`, read only the last few lines, for a page that already has the others.
     """
     find, marked = await _look_for(output, wanted)
     if marked:
@@ -107,7 +107,7 @@ async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False)
                         if is_early
                         else taken
                     )
-                await asyncio.sleep(0)  # others are served while a long output is read
+                await asyncio.sleep(0)  # do not block the event loop on a long log
                 if wanted.first and len(lines) >= wanted.lines:
                     is_end = False
                     break
@@ -133,7 +133,7 @@ async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False)
 
 
 async def _look_for(output: Output, wanted: Wanted) -> tuple[Find | None, int]:
-    """Return what was found, and the line to show: of a hit, or with a byte; 0 for none."""
+    """Return the search result and the line to highlight (0 for none)."""
     if wanted.find:
         find = await _find(output, wanted)
         return find, find.line if find.at else 0
@@ -143,7 +143,7 @@ async def _look_for(output: Output, wanted: Wanted) -> tuple[Find | None, int]:
 
 
 def _room(wanted: Wanted, reader: OutputLines) -> int:
-    """How many lines to take, so that the place stands right after the window's last line."""
+    """Return how many lines to take so that the reader stops at the end of the window."""
     if not wanted.first or reader.count is None:
         return _TAKE
     return max(0, min(_TAKE, wanted.first - 1 + wanted.lines - reader.count))
@@ -155,10 +155,10 @@ def _marked(line: Line, needle: str, number: int) -> str:
 
 
 async def _line_at(output: Output, wanted: Wanted) -> int:
-    """Return the number of the line with that byte, 0 when there is none.
+    """Return the number of the line that contains byte `wanted.at`, or 0.
 
-    The search counts the bytes of its streams as they came; lines of two streams are numbered as
-    they end. So the byte's place in its own stream is found first, then the line that holds it.
+    The log search counts bytes in arrival order, but lines of two streams are numbered in the order
+    in which they end. So this first finds the byte's offset in its own stream.
     """
     streams = (wanted.stream,) if wanted.stream else ("stdout", "stderr")
     passed, fed, told = 0, Counter[str](), Counter[str]()
@@ -181,12 +181,12 @@ async def _line_at(output: Output, wanted: Wanted) -> int:
                             return line.number
                 await asyncio.sleep(0)
     except (NotFound, Unreachable, StoreError):
-        pass  # reading the window fails the same way, and tells
+        pass  # `read_window` gets the same error and reports it
     return 0
 
 
 async def _find(output: Output, wanted: Wanted) -> Find:
-    """Count the lines with the text, letters small or large, and find the one to show."""
+    """Count the lines that contain the text, ignoring case, and find the one to show."""
     needle, count, shown = wanted.find.casefold(), 0, (0, 0)
     reader = OutputLines()
     try:
@@ -203,7 +203,7 @@ async def _find(output: Output, wanted: Wanted) -> Find:
                 if count >= HITS_MAX:
                     break
     except (NotFound, Unreachable, StoreError):
-        pass  # reading the window fails the same way, and tells
+        pass  # `read_window` gets the same error and reports it
     return Find(count, count >= HITS_MAX, *shown)
 
 

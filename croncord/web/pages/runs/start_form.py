@@ -1,4 +1,4 @@
-"""Starting a job with values: those that it asks for, others for its variables, a chosen machine."""
+"""The run form: start a job with parameters, environment variables, a node or a start time."""
 
 import re
 from collections.abc import Mapping
@@ -24,19 +24,18 @@ _LOCAL_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?")
 
 
 class RunWithPage:
-    """`/jobs/{job}/run`."""
+    """Handlers for `/jobs/{job}/run`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of this page."""
         return [web.get("/jobs/{job}/run", self.ask), web.post("/jobs/{job}/run", self.run)]
 
     async def ask(self, request: web.Request) -> web.Response:
-        """Offer fields, with the values of the address or of an earlier run; never a secret one.
+        """Show the form, prefilled from the URL or an earlier run, but never with secrets.
 
-        The earlier run is `run`, or `continue` for going on from it in its flow.
+        The earlier run is `?run=`, or `?continue=` to retry its workflow from that step.
         """
         caller, query = auth.caller(request), request.query
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
@@ -63,7 +62,7 @@ class RunWithPage:
         )
 
     async def run(self, request: web.Request) -> web.Response:
-        """Start it, now or later, with the values that came along, and go to the run."""
+        """Start the job, now or at the given time, and redirect to the run."""
         caller, post = auth.caller(request), await form_of(request)
         jobs, ref = self._frame.services.jobs, request.match_info["job"]
         values = _given(post, _VARIABLE)
@@ -114,7 +113,7 @@ class RunWithPage:
         asked: Mapping[str, str],
         files: Files,
     ) -> web.Response:
-        """Run a part of a flow again."""
+        """Retry a workflow from a step."""
         services = self._frame.services
         earlier = (await services.runs.get(caller, part))["environment"]
         run = await services.reruns.resume(
@@ -177,14 +176,14 @@ class RunWithPage:
 
 
 def needs_values(job: Mapping[str, Any]) -> bool:
-    """Whether nobody can start the job without saying something."""
+    """Return whether the job has a required parameter that the user must fill in."""
     return any(
         it["required"] and not it["default"] and it["kind"] != "boolean" for it in _asked(job)
     )
 
 
 def _require_all(lacking: list[str]) -> None:
-    """Have what was not kept while somebody signed in again given once more. Raises Invalid."""
+    """Raise Invalid for the fields that were cleared while the user signed in again."""
     if lacking:
         fields = [
             _PARAMETER + name.removeprefix(_PARAMETER).removeprefix(SECRET) for name in lacking
@@ -202,7 +201,7 @@ def _parameter_values(
 ) -> dict[str, str]:
     """Return the values to submit; with `keeps_secrets`, an empty secret is left out."""
     kinds = {it["name"]: it["kind"] for it in _asked(job)}
-    # One line that was pasted with its line break, or ended with Enter, is still one line.
+    # A single line with a trailing line break, from pasting or Enter, is still one line.
     values = {
         name: text if "\n" in text.rstrip("\n") else text.rstrip("\n")
         for name, text in typed.items()
@@ -215,7 +214,7 @@ def _parameter_values(
 
 
 def _is_local_time(text: str) -> bool:
-    """Whether a `datetime-local` field can hold the text. Browsers silently drop anything else."""
+    """Return whether a `datetime-local` input can hold the text. Browsers drop other values."""
     try:
         return not text or bool(_LOCAL_TIME.fullmatch(text) and datetime.fromisoformat(text))
     except ValueError:
@@ -223,7 +222,7 @@ def _is_local_time(text: str) -> bool:
 
 
 def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:
-    """Return the fields of a form whose names begin so; of several of one name the last counts."""
+    """Return the text fields that start with `prefix`. The last of repeated fields wins."""
     return {
         name.removeprefix(prefix): str(value).replace("\r\n", "\n")
         for name, value in post.items()
@@ -232,12 +231,11 @@ def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:
 
 
 def _asked(job: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the parameters that a job declares."""
     asked: list[dict[str, Any]] = value_of(job, "parameters")
     return asked
 
 
 def _own(job: Mapping[str, Any]) -> dict[str, str]:
-    """Return the variables that a job names, with their values."""
+    """Return the job's environment variables."""
     own: dict[str, str] = job["environment"]
     return own

@@ -1,4 +1,4 @@
-"""Checks the values that a link or an earlier run puts into the run form."""
+"""Validation of the values that a link or an earlier run puts into the run form."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

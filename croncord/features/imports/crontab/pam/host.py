@@ -1,4 +1,4 @@
-"""Reads from this host's files what PAM gives the jobs of its cron."""
+"""Reading of the PAM settings that apply to cron jobs on this host."""
 
 import math
 import re
@@ -37,14 +37,13 @@ _NEED_NO_NOTE: Final = frozenset(
 
 
 class HostPam:
-    """Looks up the settings for crontab entries, once for each user."""
+    """Looks up the PAM settings of crontab entries, cached per user."""
 
     def __init__(self, today: date) -> None:
         self._today = today
         self._known: dict[tuple[str, Cron, bool], PamSettings] = {}
 
     def settings(self, entry: Entry, crontab: Crontab) -> PamSettings:
-        """Return what PAM does for an entry's job."""
         if not crontab.cron.pam_services:
             return PamSettings()
         if not crontab.is_installed:
@@ -64,7 +63,7 @@ class _Files:
     is_complete: bool = True
 
     def read(self, name: str) -> str:
-        """Return the text; empty if the file is missing, or unreadable, which is noted."""
+        """Return the text; empty if the file is missing or unreadable. The latter adds a note."""
         try:
             return _text(name)
         except (FileNotFoundError, NotADirectoryError):
@@ -110,9 +109,9 @@ def _settings(name: str, crontab: Crontab, today: date) -> PamSettings:
     )
     is_stack_read = files.is_complete
     if is_cronie and crontab.system and user.uid == 0:
-        modules = []  # cronie does not call PAM for these
+        modules = []  # cronie does not call PAM for root's system crontab entries
     variables = _variables(modules, user, files)
-    if is_cronie:  # it passes on its own locale, which systemd takes from this file
+    if is_cronie:  # cronie passes on its own locale, which systemd reads from this file
         apply_environment_file(files.read("/etc/locale.conf"), variables)
     if is_cronie or not any(_INHERITS_PATH.search(files.read(it)) for it in _CRON_OPTIONS):
         variables.pop("PATH", None)

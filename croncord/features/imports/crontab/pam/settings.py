@@ -1,4 +1,4 @@
-"""The settings that PAM gives a cron job, and how an imported job takes and remembers them.
+"""PAM settings of cron jobs, and how imported jobs apply and record them.
 
 They are recorded in `origin.imported` under keys that start with `pam.`, and only where PAM set
 something. A job that gets nothing from PAM therefore has the same origin as in earlier releases.
@@ -27,7 +27,7 @@ _VARIABLE: Final = "pam.variable."
 
 @dataclass(frozen=True, kw_only=True)
 class PamSettings:
-    """What PAM does for the cron jobs of one user. The defaults mean that nothing is known."""
+    """PAM settings for one user's cron jobs. The defaults mean that nothing is known."""
 
     environment: Mapping[str, str] = field(default_factory=dict)
     credentials: tuple[str, ...] = ()
@@ -41,7 +41,7 @@ class PamSettings:
     notes: tuple[str, ...] = ()
 
     def for_job(self, entry: Entry, job: JobSpec | None = None) -> "PamSettings":
-        """Return them without the variables that the crontab or the existing job provides."""
+        """Return a copy without the variables that the crontab or the existing job provides."""
         own = {*entry.environment}
         if job is not None:
             own |= {*job.secrets, *(parameter.name for parameter in job.parameters)}
@@ -52,7 +52,7 @@ class PamSettings:
         )
 
     def after_edits(self, spec: JobSpec) -> "PamSettings":
-        """Return them with a note in place of each setting that edits keep out of `spec`."""
+        """Return a copy with a note in place of the settings that edits keep out of `spec`."""
         environment = {k: v for k, v in self.environment.items() if spec.environment.get(k) == v}
         applied = replace_fields(
             self,
@@ -73,7 +73,7 @@ class PamSettings:
         ]
 
     def describe(self) -> list[str]:
-        """Return what is imported and what differs. Values of variables are never included."""
+        """Describe what is imported and what differs. Never includes values of variables."""
         imported = self.names()
         withheld = [
             f"{name} is not imported, because it looks like a credential that every viewer of the job "
@@ -84,9 +84,9 @@ class PamSettings:
 
 
 def with_pam(spec: JobSpec, entry: Entry, pam: PamSettings, job: JobSpec | None = None) -> JobSpec:
-    """Add the settings to the definition from a crontab line.
+    """Add the PAM settings to a job definition from a crontab line.
 
-    Where they are unknown, those from the previous import of the existing `job` stay.
+    If they are unknown, those from the previous import of the existing `job` are kept.
     """
     previous = job.origin.imported if job else {}
     if job is not None and not pam.is_complete:

@@ -1,4 +1,4 @@
-"""Whether pam_unix rejects an account, according to /etc/shadow."""
+"""Account and password expiry as pam_unix determines it from /etc/shadow."""
 
 import re
 from datetime import date, timedelta

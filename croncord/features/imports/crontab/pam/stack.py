@@ -1,4 +1,4 @@
-"""Reads the modules of a PAM service from its file in /etc/pam.d."""
+"""Parsing of a PAM service's module stack in /etc/pam.d."""
 
 import re
 from collections.abc import Callable, Iterator
